@@ -165,7 +165,7 @@ impl BrokerConfig {
 }
 
 /// Authorizer settings that complement the ACLs stored in the cluster metadata.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, serde::Serialize)]
 pub struct Authorization {
     /// Principals such as `User:admin` that may perform any operation regardless of ACLs.
     pub super_users: BTreeSet<String>,
@@ -264,10 +264,13 @@ pub struct FileConfig {
     pub object_storage: Option<String>,
     /// Additional client listeners and their security settings.
     pub listeners: Vec<FileListener>,
-    /// The schema registry that runs in this process.
+    /// The schema registry of this broker.
     pub registry: FileRegistry,
-    /// The web console that runs in this process.
+    /// The web console of this broker.
     pub console: FileConsole,
+    /// The memory limit of the process that runs the registry and the console, such as `1GiB`. The
+    /// default is a quarter of the available memory, at least 256MiB and at most 2GiB.
+    pub services_memory: Option<String>,
     /// Users whose SCRAM credentials are created at startup if they have none, keyed by user name.
     pub users: BTreeMap<String, FileUser>,
     /// Mutual TLS between the nodes of the cluster.

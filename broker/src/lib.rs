@@ -95,4 +95,5 @@ pub use config::{ServingInfo, StartError};
 pub use lifecycle::broker::{run, serve};
 pub use lifecycle::upgrade::{LegacyMetadata, read_legacy_metadata};
 pub use server::admin::otlp::{OTLP_COUNTERS, OtlpCounters};
+pub use server::admin::services::{SERVICES_STATUS, ServicesStatus};
 pub use shard::latency::finding::unavailable_causes;

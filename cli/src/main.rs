@@ -58,6 +58,7 @@ mod support {
     pub(crate) mod registry_client;
     pub(crate) mod reports;
     pub(crate) mod serve;
+    pub(crate) mod services;
     pub(crate) mod settings;
     pub(crate) mod size;
     pub(crate) mod start;
@@ -119,7 +120,7 @@ struct Cli {
 /// The subcommands of `corelog`.
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a single-node cluster in one process, without any setup.
+    /// Run a single-node cluster, without any setup.
     Dev(DevArgs),
     /// Run one node of a cluster: a broker and, in the quorum, a coordinator.
     Server(ServerArgs),
@@ -181,6 +182,9 @@ enum Command {
     Completions(CompletionsArgs),
     /// Print the manual page, or write the pages of all commands to a directory.
     Man(ManArgs),
+    /// The child process in which a broker runs its schema registry and console.
+    #[command(hide = true)]
+    Services,
 }
 
 fn main() -> ExitCode {
@@ -202,6 +206,7 @@ fn run(command: Command) -> Result<ExitCode, CliError> {
         Command::Coordinator(args) => coordinator::run(&args)?,
         Command::Broker(args) => broker::run(&args)?,
         Command::Registry(args) => registry::run(&args)?,
+        Command::Services => support::services::child::run()?,
         Command::Health(args) => health::run(&args, &mut std::io::stdout().lock())?,
         Command::Doctor(args) => return doctor::run(&args, &mut std::io::stdout().lock()),
         Command::Topic(command) => topic::run(command, &mut std::io::stdout().lock())?,

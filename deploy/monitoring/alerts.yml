@@ -211,6 +211,12 @@ groups:
         annotations:
           summary: "The certificate of listener {{ $labels.listener }} on {{ $labels.instance }} expires within 14 days."
           runbook_url: docs/user/runbooks/alerts.md#corelogcertificateexpiring
+      - alert: CorelogServicesRestarting
+        expr: increase(corelog_services_restarts_total[10m]) > 2
+        labels: {severity: warning}
+        annotations:
+          summary: "The process of the schema registry and the console on {{ $labels.instance }} keeps failing."
+          runbook_url: docs/user/runbooks/alerts.md#corelogservicesrestarting
       - alert: CorelogReloadFailed
         expr: max by (cluster, instance) (corelog_listeners_stale) > 0
         for: 5m

@@ -5,6 +5,7 @@
 
 use std::io::{self, IoSlice};
 use std::net::Shutdown;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -23,6 +24,9 @@ const CONNECTIONS_MAX: usize = 64;
 /// Backoff after an accept error, such as running out of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
+/// The requests to this process that were rejected for their `Host` header.
+pub(crate) static FOREIGN_REQUESTS: AtomicU64 = AtomicU64::new(0);
+
 /// A `GET` request.
 pub struct AdminRequest {
     /// The path, without the query.
@@ -31,6 +35,19 @@ pub struct AdminRequest {
     pub format: Format,
     /// The value of the `Authorization` header.
     pub authorization: Option<Vec<u8>>,
+    /// The value of the `Host` header.
+    pub host: Option<String>,
+}
+
+impl AdminRequest {
+    /// Returns status 403 if a web page could have sent the request by DNS rebinding. Call it on a
+    /// loopback listener without authentication.
+    pub fn reject_foreign_host(&self) -> Option<AdminResponse> {
+        let host = self.host.as_deref().filter(|it| !security::host::is_allowed(it, &[]))?;
+        FOREIGN_REQUESTS.fetch_add(1, Ordering::Relaxed);
+        tracing::warn!(host, "admin request rejected: Host is neither localhost nor an IP address");
+        Some(AdminResponse::text("403 Forbidden", "use localhost or an IP address as the host"))
+    }
 }
 
 /// A response, after which the connection is closed.
@@ -73,6 +90,14 @@ pub async fn serve(
     listener: &Listener,
     respond: impl AsyncFnOnce(AdminRequest) -> AdminResponse + Clone + 'static,
 ) {
+    let is_loopback = listener.local_addr().ip().to_canonical().is_loopback();
+    let respond = async move |request: AdminRequest| match is_loopback
+        .then(|| request.reject_foreign_host())
+        .flatten()
+    {
+        Some(rejection) => rejection,
+        None => respond(request).await,
+    };
     let limiter = PreAuthLimiter::new(CONNECTIONS_MAX);
     // A task finishes its page even if the limiter has closed its connection, so bound the tasks
     // separately.
@@ -160,6 +185,7 @@ fn parse(bytes: &[u8]) -> Result<Option<AdminRequest>, AdminResponse> {
                 path: path.to_owned(),
                 format: Format::accepted(header("accept")),
                 authorization: header("authorization").map(<[u8]>::to_vec),
+                host: header("host").map(|it| String::from_utf8_lossy(it).into_owned()),
             }))
         }
     }

@@ -1,5 +1,6 @@
 //! The metrics that every process has: its release and its resource usage.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use runtime::World;
@@ -10,7 +11,7 @@ use crate::Page;
 const USAGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Page {
-    /// Adds `corelog_build_info`, `corelog_descriptor_waits_total` and Prometheus' standard
+    /// Adds `corelog_build_info`, the process-wide counters and Prometheus' standard
     /// `process_*` metrics.
     pub async fn add_process(&mut self, world: &World) {
         let version = env!("CARGO_PKG_VERSION");
@@ -20,6 +21,12 @@ impl Page {
             "Disk operations that had to wait for a free file descriptor.",
             &[],
             runtime::descriptor_waits() as f64,
+        );
+        self.counter(
+            "corelog_admin_foreign_requests_total",
+            "Requests to an admin port on loopback that were rejected for their Host header.",
+            &[],
+            crate::http::FOREIGN_REQUESTS.load(Ordering::Relaxed) as f64,
         );
         let Ok(Some(usage)) = world.timeout(USAGE_TIMEOUT, world.process_usage()).await else {
             return;

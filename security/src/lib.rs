@@ -6,6 +6,7 @@
 
 pub mod base64;
 mod der;
+pub mod host;
 pub mod names;
 pub mod nodes;
 pub mod plain;

@@ -1,11 +1,11 @@
 //! Limits the number of connections that have not yet authenticated or sent a request.
 //!
-//! At the limit the oldest connection is closed, not the newest. Legitimate peers finish quickly,
-//! so idle ones cannot lock them out.
+//! At the limit the address with the most connections loses its oldest. Legitimate peers finish
+//! quickly, so idle ones cannot lock them out.
 
 use std::cell::RefCell;
-use std::collections::VecDeque;
-use std::net::Shutdown;
+use std::collections::{BTreeMap, VecDeque};
+use std::net::{IpAddr, Shutdown};
 use std::rc::{Rc, Weak};
 
 use runtime::{Closer, Stream};
@@ -13,7 +13,7 @@ use runtime::{Closer, Stream};
 /// Tracks pre-authentication connections and closes the oldest when the limit is reached.
 pub struct PreAuthLimiter {
     limit: usize,
-    waiting: RefCell<VecDeque<Weak<Closer>>>,
+    waiting: RefCell<VecDeque<(IpAddr, Weak<Closer>)>>,
 }
 
 impl PreAuthLimiter {
@@ -25,14 +25,18 @@ impl PreAuthLimiter {
     /// Registers a connection, which counts against the limit until the returned handle is dropped.
     pub fn register(&self, stream: &Stream) -> Rc<Closer> {
         let mut waiting = self.waiting.borrow_mut();
-        waiting.retain(|it| it.strong_count() > 0);
-        if waiting.len() >= self.limit
-            && let Some(oldest) = waiting.pop_front().and_then(|it| it.upgrade())
-        {
-            oldest.shutdown(Shutdown::Both);
+        waiting.retain(|(_, it)| it.strong_count() > 0);
+        if waiting.len() >= self.limit {
+            let mut counts = BTreeMap::<IpAddr, usize>::new();
+            waiting.iter().for_each(|(address, _)| *counts.entry(*address).or_default() += 1);
+            let most = counts.values().max();
+            let oldest = waiting.iter().position(|(address, _)| counts.get(address) == most);
+            if let Some(closer) = oldest.and_then(|at| waiting.remove(at)?.1.upgrade()) {
+                closer.shutdown(Shutdown::Both);
+            }
         }
         let closer = Rc::new(stream.closer());
-        waiting.push_back(Rc::downgrade(&closer));
+        waiting.push_back((stream.peer_addr().ip(), Rc::downgrade(&closer)));
         closer
     }
 }

@@ -183,6 +183,11 @@ fn metrics_require_describe_permission_on_cluster() {
     assert_eq!(get(port, "/metrics", Some(("bob", PASSWORD))).0, 403);
     let (status, response) = get(port, "/metrics", Some(("alice", PASSWORD)));
     assert!(status == 200 && response.contains("corelog_connections"), "{response}");
+    fixture.topic("payroll", &[]);
+    let has_topic = || get(port, "/metrics", Some(("alice", PASSWORD))).1.contains("payroll");
+    assert!(fixture.plan.get("/metrics").unwrap().contains("payroll") && !has_topic());
+    allow(&fixture, "User:alice", &["--operation", "describe", "--topic", "payroll"]);
+    assert!(has_topic());
     assert_eq!(get(port, "/health", None).0, 200, "probes have no password");
     let log = fixture.log();
     assert!(!log.contains("a guess") && !log.contains(PASSWORD), "a password is in the log");

@@ -3,6 +3,7 @@
 mod commands;
 mod failover;
 mod http;
+mod isolation;
 mod limits;
 mod recorded;
 mod rules;

@@ -351,6 +351,18 @@ tests:
               runbook_url: docs/user/runbooks/alerts.md#corelogcertificateexpiring
   - interval: 1m
     input_series:
+      - {series: 'corelog_services_restarts_total{cluster="c",instance="b1"}', values: 0x25 1x5 2+1x500}
+    alert_rule_test:
+      - {alertname: CorelogServicesRestarting, eval_time: 30m}
+      - alertname: CorelogServicesRestarting
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: "c", instance: "b1"}
+            exp_annotations:
+              summary: "The process of the schema registry and the console on b1 keeps failing."
+              runbook_url: docs/user/runbooks/alerts.md#corelogservicesrestarting
+  - interval: 1m
+    input_series:
       - {series: 'corelog_listeners_stale{cluster="c",instance="b1"}', values: 0x30 1x500}
     alert_rule_test:
       - {alertname: CorelogReloadFailed, eval_time: 30m}

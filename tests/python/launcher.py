@@ -153,8 +153,15 @@ class Node:
         fields = Path(f"/proc/{self.pid}/stat").read_text().rsplit(")", 1)[1].split()
         return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
+    def children(self):
+        """Returns the ids of the child processes: the services process, while it runs."""
+        listed = subprocess.run(["pgrep", "-P", str(self.pid)], capture_output=True, text=True)
+        return [int(it) for it in listed.stdout.split()]
+
     def resident_mib(self):
-        return self._proc_field("status", "VmRSS") / 1024
+        """Includes the services process, without the pages of the binary, which both share."""
+        children = sum(self._proc_field("status", "RssAnon", it) for it in self.children())
+        return (self._proc_field("status", "VmRSS") + children) / 1024
 
     def peak_resident_mib(self):
         return self._proc_field("status", "VmHWM") / 1024
@@ -162,8 +169,8 @@ class Node:
     def reset_peak_resident(self):
         Path(f"/proc/{self.pid}/clear_refs").write_text("5")
 
-    def _proc_field(self, file, name):
-        text = Path(f"/proc/{self.pid}/{file}").read_text()
+    def _proc_field(self, file, name, pid=None):
+        text = Path(f"/proc/{pid or self.pid}/{file}").read_text()
         return int(re.search(rf"^{name}:\s+(\d+)", text, re.M)[1])
 
 

@@ -3,6 +3,7 @@
 Each fault is a context manager that takes a node: entering injects the fault, leaving heals it.
 """
 
+import os
 import re
 import shutil
 import signal
@@ -14,7 +15,7 @@ from report import until
 
 # With three replicas, writes must continue during one of these.
 TOLERATED = ("kill", "stop", "pause", "isolate", "cut_link", "drop_incoming", "drop_outgoing",
-             "reject_connections", "close_replication_port", "fail_disk")
+             "reject_connections", "close_replication_port", "fail_disk", "kill_services")
 ON_ONE_NODE = (*TOLERATED, "crash_loop", "reshard", "lose_disk", "block_connections",
                "drop_responses", "exhaust_descriptors")
 # These involve every node, so they start before a fault on one node and end after it.
@@ -91,6 +92,14 @@ class Faults:
         node.process.send_signal(signal.SIGSTOP)
         yield
         node.process.send_signal(signal.SIGCONT)
+
+    @contextmanager
+    def kill_services(self, node):
+        """Kills the child process that runs the schema registry, which the node must restart."""
+        for _ in range(3):
+            os.kill(until("a services process", node.children)[0], signal.SIGKILL)
+            time.sleep(1)
+        yield
 
     @contextmanager
     def crash_loop(self, node):

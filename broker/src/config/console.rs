@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 /// Settings of the web console; see `docs/user/console.md`.
-#[derive(Debug, Clone, Default, Deserialize)]
+#[derive(Debug, Clone, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct FileConsole {
     /// The listen address as `HOST:PORT`, or `off`.
@@ -24,7 +24,7 @@ pub struct FileConsole {
     pub read_only: bool,
     /// Host names, with an optional port, under which browsers reach the console.
     pub hosts: Vec<String>,
-    /// The URL of the schema registry. The default is the registry of this process.
+    /// The URL of the schema registry. The default is the registry of this broker.
     pub registry: Option<String>,
     /// The bytes per second that all searches, counts and exports read together, such as `50MB`.
     pub scan_rate: Option<String>,

@@ -3,10 +3,10 @@
 
 use std::path::PathBuf;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 /// Settings of the schema registry; see `docs/user/schema-registry.md`.
-#[derive(Debug, Clone, Default, Deserialize)]
+#[derive(Debug, Clone, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct FileRegistry {
     /// The listen address as `HOST:PORT`, or `off`.
@@ -19,7 +19,10 @@ pub struct FileRegistry {
     pub authentication: Option<Vec<HttpScheme>>,
     /// The claim of a bearer token that holds the user name. The default is `sub`.
     pub subject_claim: Option<String>,
-    /// Maximum number of open HTTP connections. The default is 1024, or 1/32 of the open file limit
+    /// Host names, with an optional port, that are accepted besides `localhost` and IP addresses.
+    /// If it is empty, only a registry on loopback without authentication checks the name.
+    pub hosts: Vec<String>,
+    /// Maximum number of open HTTP connections. The default is 1024, or 1/4 of the open file limit
     /// if that is less.
     pub connections_max: Option<usize>,
     /// Time after which an idle HTTP connection is closed, in milliseconds. The default is 30000.
@@ -35,7 +38,7 @@ pub struct FileRegistry {
 }
 
 /// An HTTP authentication scheme.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum HttpScheme {
     /// A user name and a password (RFC 7617).

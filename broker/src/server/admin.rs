@@ -30,6 +30,7 @@ mod gauges;
 mod health;
 pub(crate) mod otlp;
 pub(super) mod scrape;
+pub(crate) mod services;
 
 const METRICS: &str = "/metrics";
 /// The 401 status line, followed by the header that names the authentication scheme.
@@ -38,7 +39,8 @@ const UNAUTHORIZED: &str = "401 Unauthorized\r\nWWW-Authenticate: Basic realm=\"
 /// Serves the admin port until the listener is closed.
 pub(crate) async fn serve(shard: Rc<Shard>, listener: Rc<Listener>) {
     let world = shard.world.clone();
-    http::serve(&world, &listener, async move |request| respond(&shard, request).await).await;
+    let respond = async move |request| respond(&shard, request, &Authorizer::allow_all()).await;
+    http::serve(&world, &listener, respond).await;
 }
 
 /// Serves one connection of a configured admin listener.
@@ -57,20 +59,27 @@ pub(crate) async fn serve_connection(
         stream.shutdown(Shutdown::Both);
         return;
     };
+    let is_open_on_loopback = listener_state.mechanisms.is_empty()
+        && listener_state.identity.borrow().is_none()
+        && stream.local_addr().is_ok_and(|it| it.ip().to_canonical().is_loopback());
     let exchange = async {
         match handshake::secured(&shard, stream, &listener_state).await {
             Ok(OpenConnection { receiver, sender, principal, .. }) => {
                 let respond = async |request: AdminRequest| {
+                    if is_open_on_loopback && let Some(rejection) = request.reject_foreign_host() {
+                        return rejection;
+                    }
+                    let mut authorizer = Ok(Authorizer::allow_all());
                     if request.path == METRICS {
                         let credentials = request.authorization.as_deref().and_then(basic);
                         let via = (peer, &listener_state);
-                        let denial =
+                        authorizer =
                             check_metrics_access(&shard, via, principal, credentials).await;
-                        if let Some((status, line)) = denial {
-                            return AdminResponse::text(status, line);
-                        }
                     }
-                    respond(&shard, request).await
+                    match authorizer {
+                        Ok(authorizer) => respond(&shard, request, &authorizer).await,
+                        Err((status, line)) => AdminResponse::text(status, line),
+                    }
                 };
                 http::serve_request(&shard.world, receiver, sender, respond).await;
             }
@@ -85,7 +94,11 @@ pub(crate) async fn serve_connection(
     }
 }
 
-async fn respond(shard: &Rc<Shard>, request: AdminRequest) -> AdminResponse {
+async fn respond(
+    shard: &Rc<Shard>,
+    request: AdminRequest,
+    authorizer: &Authorizer,
+) -> AdminResponse {
     if request.path == METRICS {
         let Some(_admitted) = shard.metrics.admitted_scrapes.try_acquire(1) else {
             shard.metrics.add(Count::ConnectionsRejected, 1);
@@ -93,7 +106,7 @@ async fn respond(shard: &Rc<Shard>, request: AdminRequest) -> AdminResponse {
             return AdminResponse::text("503 Service Unavailable", "too many scrapes are waiting");
         };
         let permit = Some(shard.metrics.scrapes.acquire(1).await);
-        let body = timed(shard, scrape::run(shard, request.format)).await;
+        let body = timed(shard, scrape::run(shard, request.format, authorizer)).await;
         return AdminResponse { permit, ..AdminResponse::metrics(request.format, body) };
     }
     match Probe::of(&request.path) {
@@ -109,7 +122,7 @@ async fn check_metrics_access(
     (peer, listener_state): (SocketAddr, &Rc<ListenerSettings>),
     principal: Principal,
     credentials: Option<Vec<u8>>,
-) -> Option<(&'static str, &'static str)> {
+) -> Result<Authorizer, (&'static str, &'static str)> {
     let principal = if listener_state.mechanisms.is_empty() {
         principal
     } else {
@@ -117,15 +130,15 @@ async fn check_metrics_access(
             Some(credentials) => sasl_session::authenticate_basic(shard, peer, &credentials).await,
             None => None,
         };
-        let Some(user) = user else { return Some((UNAUTHORIZED, "authentication required")) };
+        let Some(user) = user else { return Err((UNAUTHORIZED, "authentication required")) };
         Principal::user(&user)
     };
     let now = shard.world.now();
     let stats = Rc::new(ConnectionStats::new(0, peer, now));
     let caller = Rc::new(Caller::new(principal, (peer, now), Rc::clone(listener_state), stats));
-    let is_allowed = Authorizer::of(shard, &caller).authorize_cluster(Operation::Describe);
-    (!is_allowed)
-        .then_some(("403 Forbidden", "this requires the Describe permission on the cluster"))
+    Some(Authorizer::of(shard, &caller))
+        .filter(|it| it.authorize_cluster(Operation::Describe))
+        .ok_or(("403 Forbidden", "this requires the Describe permission on the cluster"))
 }
 
 /// Extracts HTTP Basic credentials (RFC 7617) and converts them to SASL PLAIN format.

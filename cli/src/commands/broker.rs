@@ -75,7 +75,7 @@ pub(crate) fn serve(
     let coordinators = std::mem::take(&mut file.coordinators);
     let membership =
         Membership { coordinators, has_embedded_coordinator: false, cluster_tls: None };
-    let sections = (file.registry.clone(), file.console.clone(), file.otlp.clone());
+    let sections = serve::ServiceSections::of(&file);
     let mut config = serve::merge(&args.serve, file, id, membership)?;
     logs::starting(role, id.get().into(), &config.dir);
     advertised::check(&config, true)?;

@@ -57,13 +57,13 @@ pub(crate) fn run(args: &DevArgs) -> Result<(), CliError> {
     if file.quorum.is_some() {
         return Err(CliError::Usage("the file sets 'quorum'; run it with 'corelog server'".into()));
     }
-    let sections = (file.registry.clone(), file.console.clone(), file.otlp.clone());
+    let sections = serve::ServiceSections::of(&file);
     let mut config = serve::merge(&args.serve, file, id, membership)?;
     logs::starting("dev", NODE_ID.into(), &config.dir);
     advertised::check(&config, named.is_some())?;
     let mut services = args.serve.bind_services(&sections, &config, true)?;
     if args.demo {
-        services.demo = Some(Demo::new(services.registry.as_ref(), config.io)?);
+        services.demo = Some(Demo::new(services.registry_url.as_deref(), config.io)?);
     }
     let companion = coordinator_config(&config, named.as_deref())?;
     let companion = EmbeddedCoordinator::start(companion).map_err(CliError::Coordinator)?;

@@ -5,19 +5,22 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use broker::config::{BrokerConfig, FileConsole, parse_size};
+use broker::config::{FileConsole, parse_size};
 use clap::Args;
 use client::{ClusterConfig, Credentials};
 use protocol::schema_id::SchemaId;
+use runtime::IoBackend;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use service_console::{ConsoleConfig, ReadAsset, RegistryRequest, SchemaRegistry};
-use service_http::{ApiError, AuthenticationConfig, Server, ServerConfig, StartError};
+use service_http::{ApiError, AuthenticationConfig, Server, ServerConfig};
 use service_schemas::Schema;
 
 use crate::support::error::CliError;
 use crate::support::registry::{pem_files, read_trust};
 use crate::support::registry_client::{RegistryClient, RegistryError};
 use crate::support::serve::{socket_addr, usage};
+use crate::support::services::{HttpListener, LocalBroker, Service};
 
 const DEFAULT_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8080);
 const DEFAULT_SCAN_BYTES_PER_SECOND: u64 = 50_000_000;
@@ -47,38 +50,72 @@ pub(crate) struct ConsoleArgs {
 }
 
 impl ConsoleArgs {
-    /// Applies the flags to the section. Returns `None` if the console is off.
-    pub(crate) fn merge(&self, file: &FileConsole, is_on_by_default: bool) -> Option<FileConsole> {
-        let address = self.console.clone().or_else(|| file.address.clone());
-        address.as_deref().map_or(is_on_by_default, |it| it != "off").then(|| FileConsole {
-            address,
+    /// Applies the flags to the section. Returns `None` if the console is off. `local_registry` is
+    /// the URL of the broker's own registry.
+    pub(crate) fn merge(
+        &self,
+        file: &FileConsole,
+        is_on_by_default: bool,
+        broker_id: i32,
+        local_registry: Option<String>,
+    ) -> Option<ConsoleSettings> {
+        let file = FileConsole {
+            address: self.console.clone().or_else(|| file.address.clone()),
             allow_anonymous: file.allow_anonymous || self.console_allow_anonymous,
             read_only: file.read_only || self.console_read_only,
+            registry: file.registry.clone().or(local_registry),
             ..file.clone()
-        })
+        };
+        let is_on = file.address.as_deref().map_or(is_on_by_default, |it| it != "off");
+        is_on.then(|| ConsoleSettings { file, broker_id, assets: self.console_dir.clone() })
     }
 }
 
-/// A console that is bound to its address and does not serve yet.
-pub(crate) struct Console {
-    server: Server,
-    /// Its `bootstrap` is empty if the section has none.
-    pub(crate) cluster: ClusterConfig,
-    /// Why the default address could not be bound, if a free port was used instead.
-    default_address_error: Option<std::io::Error>,
+/// The settings of a console. In all methods, relative paths start at `folder`.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ConsoleSettings {
+    file: FileConsole,
+    broker_id: i32,
+    assets: Option<PathBuf>,
 }
 
-impl Console {
-    /// Validates `file` and binds its address. Without one, it binds the default address or, if
-    /// that is in use, a free port. `local_registry` is the URL of this process's registry.
+impl ConsoleSettings {
+    /// Validates the settings and binds their address. Without one, it binds the default address
+    /// or, if that is in use, a free port.
     pub(crate) fn bind(
-        file: &FileConsole,
-        args: &ConsoleArgs,
+        &self,
         folder: &Path,
-        broker: &BrokerConfig,
-        local_registry: Option<&str>,
-    ) -> Result<Self, CliError> {
-        let address = file.address.as_deref().map_or(Ok(DEFAULT_ADDRESS), socket_addr)?;
+        io: Option<IoBackend>,
+    ) -> Result<HttpListener, CliError> {
+        let named = self.file.address.as_deref();
+        let address = named.map_or(Ok(DEFAULT_ADDRESS), socket_addr)?;
+        let (server, _, console) = self.configs(folder, io)?;
+        if !address.ip().is_loopback() {
+            check_remote_access(&self.file, address, console.requires_authentication)?;
+        }
+        server.check_certificate().map_err(CliError::Console)?;
+        HttpListener::bind(Service::Console, address, named.is_none(), console.is_https)
+            .map_err(CliError::Console)
+    }
+
+    /// Starts the console's thread. Without `bootstrap`, the console is a client of `broker`.
+    pub(crate) fn start(
+        &self,
+        folder: &Path,
+        io: Option<IoBackend>,
+        broker: &LocalBroker,
+    ) -> Result<Server, CliError> {
+        let (server, cluster, console) = self.configs(folder, io)?;
+        let service = Box::new(move |context| service_console::service(console, context));
+        Server::start(server, broker.complete(cluster), service).map_err(CliError::Console)
+    }
+
+    fn configs(
+        &self,
+        folder: &Path,
+        io: Option<IoBackend>,
+    ) -> Result<(ServerConfig, ClusterConfig, ConsoleConfig), CliError> {
+        let file = &self.file;
         let tls = match (&file.certificate, &file.key) {
             (Some(certificate), Some(key)) => Some(pem_files(folder, certificate, key)),
             (None, None) => None,
@@ -86,9 +123,6 @@ impl Console {
         };
         let bootstrap = ClusterConfig::kafka(file.bootstrap.as_deref().unwrap_or_default());
         let requires_authentication = !bootstrap.bootstrap.is_empty();
-        if !address.ip().is_loopback() {
-            check_remote_access(file, address, requires_authentication)?;
-        }
         let ca = file.ca.as_ref().map(|ca| folder.join(ca));
         let cluster = ClusterConfig {
             client_id: "corelog-console".to_owned(),
@@ -98,60 +132,37 @@ impl Console {
             trust: ca.clone().filter(|_| requires_authentication).map(read_trust).transpose()?,
             ..bootstrap
         };
-        let registry = file.registry.as_deref().or(local_registry);
+        let registry = file.registry.as_deref();
         let registry = registry.map(|url| RegistryClient::at(url, ca.as_deref())).transpose()?;
         let scan_rate = file.scan_rate.as_deref().map(parse_size).transpose().map_err(usage)?;
         if scan_rate == Some(0) {
             return Err(invalid("`scan-rate` must be more than 0"));
         }
         let config = ConsoleConfig {
-            broker_id: broker.broker_id.get(),
+            broker_id: self.broker_id,
             requires_authentication,
             is_https: tls.is_some(),
             is_read_only: file.read_only,
             hosts: file.hosts.clone(),
             scan_bytes_per_second: scan_rate.unwrap_or(DEFAULT_SCAN_BYTES_PER_SECOND),
             registry: registry.map(|it| Arc::new(it) as Arc<dyn SchemaRegistry>),
-            read_asset: args
-                .console_dir
+            read_asset: self
+                .assets
                 .clone()
                 .map(|dir| -> ReadAsset { Arc::new(move |name| std::fs::read(dir.join(name))) }),
         };
-        let bind = |address| {
-            let server = ServerConfig {
-                name: "console",
-                address,
-                tls: tls.clone(),
-                authentication: AuthenticationConfig::default(),
-                authorization: None,
-                max_connections: MAX_CONNECTIONS
-                    .min(runtime::DescriptorShares::of_process().console_connections),
-                idle_timeout: IDLE_TIMEOUT,
-                io: broker.io,
-            };
-            let config = config.clone();
-            Server::bind(server, move |context| service_console::service(config, context))
+        let server = ServerConfig {
+            name: "console",
+            // With authentication a rebound name gains nothing, because it gets no cookie.
+            hosts: (!requires_authentication).then(|| file.hosts.clone()),
+            tls,
+            authentication: AuthenticationConfig::default(),
+            authorization: None,
+            max_connections: MAX_CONNECTIONS.min(runtime::raise_open_files() / 8),
+            idle_timeout: IDLE_TIMEOUT,
+            io,
         };
-        let (server, default_address_error) = match bind(address) {
-            Err(StartError::Bind { error, .. }) if file.address.is_none() => {
-                (bind(SocketAddr::new(address.ip(), 0)), Some(error))
-            }
-            bound => (bound, None),
-        };
-        Ok(Self { server: server.map_err(CliError::Console)?, cluster, default_address_error })
-    }
-
-    pub(crate) fn url(&self) -> &str {
-        self.server.url()
-    }
-
-    /// Starts to serve requests as a client of `cluster`.
-    pub(crate) fn serve(&self, cluster: ClusterConfig) {
-        if let Some(error) = &self.default_address_error {
-            tracing::info!(%error, "{DEFAULT_ADDRESS} is unavailable; the console uses a free port");
-        }
-        tracing::info!("console listening on {}", self.url());
-        self.server.serve(cluster);
+        Ok((server, cluster, config))
     }
 }
 

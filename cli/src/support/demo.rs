@@ -17,7 +17,6 @@ use serde_json::Value;
 
 use self::shop::{CLICKS, DEAD_LETTERS, EMAILS, IMAGES, INVENTORY, ORDERS, PAYMENTS, TOPICS};
 use crate::support::error::CliError;
-use crate::support::registry::Registry;
 use crate::support::registry_client::{Definition, RegistryClient};
 
 const RETRY_BACKOFF: Duration = Duration::from_secs(2);
@@ -34,13 +33,10 @@ pub(crate) struct Demo(mpsc::SyncSender<ClusterConfig>);
 
 impl Demo {
     /// Starts the thread, which waits for [`Demo::start`].
-    pub(crate) fn new(
-        registry: Option<&Registry>,
-        io: Option<IoBackend>,
-    ) -> Result<Self, CliError> {
+    pub(crate) fn new(registry_url: Option<&str>, io: Option<IoBackend>) -> Result<Self, CliError> {
         let needs_registry = "--demo needs the schema registry; remove --registry off";
-        let registry = registry.ok_or_else(|| CliError::Usage(needs_registry.to_owned()))?;
-        let registry = RegistryClient::at(&registry.local_url(), None)?;
+        let url = registry_url.ok_or_else(|| CliError::Usage(needs_registry.to_owned()))?;
+        let registry = RegistryClient::at(url, None)?;
         let (start, started) = mpsc::sync_channel(1);
         let thread = std::thread::Builder::new().name("demo".to_owned()).spawn(move || {
             let engine = ShardsConfig { io, ..ShardsConfig::default() };

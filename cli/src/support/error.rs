@@ -22,6 +22,9 @@ pub(crate) enum CliError {
     /// The console failed to start.
     #[error("console: {0}")]
     Console(service_http::StartError),
+    /// The operating system rejected a call of the services process or its supervisor.
+    #[error("cannot run the process of the schema registry and the console: {0}")]
+    Services(std::io::Error),
     /// A request to a schema registry failed.
     #[error(transparent)]
     Schema(#[from] RegistryError),

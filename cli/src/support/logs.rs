@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::OnceLock;
 
 use clap::{Args, ValueEnum};
+use serde::{Deserialize, Serialize};
 use tracing::field::Field;
 use tracing_subscriber::field::MakeExt as _;
 use tracing_subscriber::fmt::format::{self, Writer};
@@ -22,7 +23,7 @@ use crate::support::error::CliError;
 static SERVER_FORMAT: OnceLock<LogFormat> = OnceLock::new();
 
 /// The logging flags of the commands that run a server.
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Args, Serialize, Deserialize)]
 pub(crate) struct LogArgs {
     /// Format of the log on standard error.
     #[arg(long, value_enum, value_name = "FORMAT", default_value = "text")]
@@ -33,7 +34,7 @@ pub(crate) struct LogArgs {
     log_level: Option<String>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 enum LogFormat {
     /// One line of text for each event.
     Text,

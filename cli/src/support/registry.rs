@@ -1,4 +1,4 @@
-//! Starts the schema registry from the `[registry]` section, in a broker or in its own process.
+//! Starts the schema registry from the `[registry]` section, for a broker or on its own.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -8,10 +8,12 @@ use broker::config::{Authorization, FileRegistry, HttpScheme};
 use client::{ClusterConfig, Credentials, Trust};
 use runtime::IoBackend;
 use security::tls::{ClientAuth, KeySource, TlsFiles};
-use service_http::{AuthenticationConfig, AuthorizationConfig, Server, ServerConfig, StartError};
+use serde::{Deserialize, Serialize};
+use service_http::{AuthenticationConfig, AuthorizationConfig, Server, ServerConfig};
 
 use crate::support::error::CliError;
 use crate::support::password::password;
+use crate::support::services::{HttpListener, LocalBroker, Service};
 
 pub(crate) const DEFAULT_ADDRESS: SocketAddr =
     SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 8081);
@@ -21,78 +23,79 @@ const DEFAULT_IDLE_MS: u32 = 30_000;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A registry that is bound to its address and does not serve yet.
-pub(crate) struct Registry {
-    pub(crate) server: Server,
-    /// Its `bootstrap` is empty if the section has none.
-    pub(crate) cluster: ClusterConfig,
-    /// Why the default address could not be bound, if a free port was used instead.
-    default_address_error: Option<std::io::Error>,
+/// The settings of a registry. In all methods, relative paths start at `folder`.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct RegistrySettings {
+    pub(crate) file: FileRegistry,
+    /// `None` selects the default address or, if that is in use, a free port.
+    pub(crate) address: Option<SocketAddr>,
+    pub(crate) authorization: Option<Authorization>,
 }
 
-impl Registry {
-    /// Validates `file` and binds `address`. Without one, it binds the default address or, if that
-    /// is in use, a free port. Relative paths start at `folder`.
+impl RegistrySettings {
+    /// Validates the settings and binds the address.
     pub(crate) fn bind(
-        file: &FileRegistry,
+        &self,
         folder: &Path,
-        address: Option<SocketAddr>,
-        authorization: Option<Authorization>,
         io: Option<IoBackend>,
-    ) -> Result<Self, CliError> {
-        let cluster = cluster_config(file, folder)?;
-        let mut config = ServerConfig {
-            name: "registry",
-            address: address.unwrap_or(DEFAULT_ADDRESS),
-            tls: tls_files(file, folder)?,
-            authentication: authentication(file)?,
-            authorization: authorization.map(|it| AuthorizationConfig {
-                super_users: it.super_users,
-                allow_everyone_if_no_acl_found: it.allow_everyone_if_no_acl_found,
-            }),
-            max_connections: file.connections_max.unwrap_or_else(|| {
-                DEFAULT_CONNECTIONS_MAX
-                    .min(runtime::DescriptorShares::of_process().registry_connections)
-            }),
-            idle_timeout: Duration::from_millis(file.idle_ms.unwrap_or(DEFAULT_IDLE_MS).into()),
-            io,
-        };
-        if config.max_connections == 0 || config.idle_timeout.is_zero() {
-            return Err(invalid("`connections-max` and `idle-ms` must be at least 1"));
-        }
-        if !config.address.ip().is_loopback() {
+    ) -> Result<HttpListener, CliError> {
+        cluster_config(&self.file, folder)?;
+        let config = self.server_config(folder, io)?;
+        config.check_certificate().map_err(CliError::Registry)?;
+        let address = self.address.unwrap_or(DEFAULT_ADDRESS);
+        if !address.ip().is_loopback() {
             if !config.authentication.is_required() {
                 tracing::warn!("the schema registry accepts remote clients without authentication");
             } else if config.tls.is_none() {
                 tracing::warn!("the schema registry accepts remote credentials without TLS");
             }
         }
-        let mut default_address_error = None;
-        let server = match Server::bind(config.clone(), service_registry::service) {
-            Err(StartError::Bind { error, .. }) if address.is_none() => {
-                default_address_error = Some(error);
-                config.address.set_port(0);
-                Server::bind(config, service_registry::service)
-            }
-            bound => bound,
-        };
-        let server = server.map_err(CliError::Registry)?;
-        Ok(Self { server, cluster, default_address_error })
+        HttpListener::bind(Service::Registry, address, self.address.is_none(), config.tls.is_some())
+            .map_err(CliError::Registry)
     }
 
-    /// The URL under which this process reaches the registry.
-    pub(crate) fn local_url(&self) -> String {
-        self.server.url().replace("//0.0.0.0:", "//127.0.0.1:").replace("//[::]:", "//[::1]:")
-    }
-
-    /// Starts to serve requests from `cluster`. The address is logged only now, so that a process
-    /// that fails to start prints nothing but its error.
-    pub(crate) fn serve(&self, cluster: ClusterConfig) {
-        if let Some(error) = &self.default_address_error {
-            tracing::info!(%error, "{DEFAULT_ADDRESS} is unavailable; the registry uses a free port");
+    /// Starts the registry's thread. Without `bootstrap`, the registry is a client of `broker`.
+    pub(crate) fn start(
+        &self,
+        folder: &Path,
+        io: Option<IoBackend>,
+        broker: Option<&LocalBroker>,
+    ) -> Result<Server, CliError> {
+        let mut cluster = cluster_config(&self.file, folder)?;
+        if let Some(broker) = broker {
+            cluster = broker.complete(cluster);
         }
-        tracing::info!("schema registry listening on {}", self.server.url());
-        self.server.serve(cluster);
+        Server::start(self.server_config(folder, io)?, cluster, Box::new(service_registry::service))
+            .map_err(CliError::Registry)
+    }
+
+    fn server_config(
+        &self,
+        folder: &Path,
+        io: Option<IoBackend>,
+    ) -> Result<ServerConfig, CliError> {
+        let file = &self.file;
+        let (tls, authentication) = (tls_files(file, folder)?, authentication(file)?);
+        let is_loopback = self.address.is_none_or(|it| it.ip().to_canonical().is_loopback());
+        let config = ServerConfig {
+            name: "registry",
+            hosts: (is_loopback && !authentication.is_required() || !file.hosts.is_empty())
+                .then(|| file.hosts.clone()),
+            tls,
+            authentication,
+            authorization: self.authorization.clone().map(|it| AuthorizationConfig {
+                super_users: it.super_users,
+                allow_everyone_if_no_acl_found: it.allow_everyone_if_no_acl_found,
+            }),
+            max_connections: (file.connections_max)
+                .unwrap_or_else(|| DEFAULT_CONNECTIONS_MAX.min(runtime::raise_open_files() / 4)),
+            idle_timeout: Duration::from_millis(file.idle_ms.unwrap_or(DEFAULT_IDLE_MS).into()),
+            io,
+        };
+        if config.max_connections == 0 || config.idle_timeout.is_zero() {
+            return Err(invalid("`connections-max` and `idle-ms` must be at least 1"));
+        }
+        Ok(config)
     }
 }
 

@@ -14,7 +14,7 @@ use security::base64;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use service_schemas::limits::MAX_REFERENCES;
+use service_schemas::limits::{MAX_REFERENCE_BYTES, MAX_REFERENCES};
 use service_schemas::{Schema, SchemaType};
 use ureq::http::{Method, Request, Uri};
 use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, parse_pem};
@@ -290,7 +290,7 @@ impl RegistryClient {
     /// Fetches the direct and indirect references of `definition`, and parses it.
     pub(crate) fn parse(&self, definition: &Definition) -> Result<Schema, RegistryError> {
         let mut texts = Vec::new();
-        self.fetch_references(definition, &mut BTreeSet::new(), &mut texts)?;
+        self.fetch_references(definition, &mut BTreeSet::new(), &mut 0, &mut texts)?;
         let references: Vec<_> =
             texts.iter().map(|(name, text)| service_schemas::Reference { name, text }).collect();
         Ok(Schema::parse_stored(definition.schema_type()?, &definition.schema, &references)?)
@@ -301,6 +301,7 @@ impl RegistryClient {
         &self,
         definition: &Definition,
         seen: &mut BTreeSet<String>,
+        bytes: &mut usize,
         texts: &mut Vec<(String, String)>,
     ) -> Result<(), RegistryError> {
         for Reference { name, subject, version } in definition.references.iter().flatten() {
@@ -313,7 +314,12 @@ impl RegistryClient {
             }
             let path = format!("/subjects/{}/versions/{version}?deleted=true", escape(subject));
             let referenced: Definition = self.get(&path)?;
-            self.fetch_references(&referenced, seen, texts)?;
+            *bytes += referenced.schema.len();
+            if *bytes > MAX_REFERENCE_BYTES {
+                let (what, limit) = ("bytes in referenced schemas", MAX_REFERENCE_BYTES);
+                return Err(service_schemas::Error::LimitExceeded { what, limit }.into());
+            }
+            self.fetch_references(&referenced, seen, bytes, texts)?;
             texts.push((name.clone(), referenced.schema));
         }
         Ok(())

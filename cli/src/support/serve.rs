@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use broker::ServingInfo;
@@ -18,7 +19,7 @@ use protocol::BrokerId;
 use runtime::{IoBackend, ResourceLimits, UnknownIoBackend};
 use security::nodes::Node;
 
-use crate::support::console::{Console, ConsoleArgs};
+use crate::support::console::ConsoleArgs;
 use crate::support::demo::Demo;
 use crate::support::error::CliError;
 use crate::support::logs::{self, LogArgs};
@@ -26,7 +27,9 @@ use crate::support::members;
 use crate::support::object_storage::open_for_broker;
 use crate::support::otlp::Otlp;
 use crate::support::password::password;
-use crate::support::registry::Registry;
+use crate::support::registry::RegistrySettings;
+use crate::support::services::supervisor::Supervisor;
+use crate::support::services::{HttpListener, LocalBroker, ServicesConfig};
 use crate::support::settings::format_toml_error;
 use crate::support::size::Size;
 
@@ -109,35 +112,58 @@ impl ServeArgs {
     /// Prepares the services of `broker` that are not off, and binds their addresses.
     pub(crate) fn bind_services(
         &self,
-        (registry, console, otlp): &(FileRegistry, FileConsole, Option<FileOtlp>),
+        sections: &ServiceSections,
         broker: &BrokerConfig,
         is_on_by_default: bool,
     ) -> Result<Services, CliError> {
-        let otlp = self.otlp(otlp.as_ref(), broker)?;
-        let registry = self.bind_registry(registry, broker, is_on_by_default)?;
-        let registry_url = registry.as_ref().map(Registry::local_url);
-        let console = self.console.merge(console, is_on_by_default);
-        let console = console.map(|file| {
-            Console::bind(&file, &self.console, self.folder(), broker, registry_url.as_deref())
-        });
-        Ok(Services { registry, console: console.transpose()?, otlp, demo: None })
+        let (folder, io) = (self.folder(), broker.io);
+        let otlp = self.otlp(sections.otlp.as_ref(), broker)?;
+        let memory = sections.memory.as_deref().map(parse_size).transpose().map_err(usage)?;
+        let allowance = ResourceLimits::of_this_process();
+        let memory_bytes = resources::services_memory(memory, &allowance)?;
+        if memory.is_some_and(|it| it > allowance.memory_bytes.saturating_sub(broker.memory_bytes))
+        {
+            tracing::warn!("memory and services-memory exceed the available memory; lower them");
+        }
+
+        let registry = self.registry_settings(&sections.registry, broker, is_on_by_default)?;
+        let registry_listener = registry.as_ref().map(|it| it.bind(folder, io)).transpose()?;
+        let registry_url = registry_listener.as_ref().map(HttpListener::local_url);
+        let id = broker.broker_id.get();
+        let console =
+            self.console.merge(&sections.console, is_on_by_default, id, registry_url.clone());
+        let console_listener = console.as_ref().map(|it| it.bind(folder, io)).transpose()?;
+        let console_url = console_listener.as_ref().map(|it| it.url.clone());
+
+        let (folder, io, log) = (folder.into(), io.map(|it| it.to_string()), self.log.clone());
+        let config = ServicesConfig { registry, console, folder, io, memory_bytes, log };
+        let listeners: Vec<_> = registry_listener.into_iter().chain(console_listener).collect();
+        let supervisor = (!listeners.is_empty()).then(|| Supervisor::new(config, listeners));
+        let supervisor = supervisor.transpose().map_err(CliError::Services)?;
+        Ok(Services { supervisor, registry_url, console_url, otlp, demo: None })
     }
 
-    fn bind_registry(
+    fn registry_settings(
         &self,
         file: &FileRegistry,
         broker: &BrokerConfig,
         is_on_by_default: bool,
-    ) -> Result<Option<Registry>, CliError> {
+    ) -> Result<Option<RegistrySettings>, CliError> {
         let address = match self.registry.as_deref().or(file.address.as_deref()) {
             Some("off") => return Ok(None),
             None if !is_on_by_default => return Ok(None),
             address => address.map(socket_addr).transpose()?,
         };
+        let password_file = file.password_file.as_ref().map(|it| self.folder().join(it));
+        if password_file.is_some_and(|it| it == Path::new("-") || it.exists() && !it.is_file()) {
+            let message = "[registry]: `password-file` must be a regular file, because each start \
+                           of the services process reads it";
+            return Err(CliError::Usage(message.to_owned()));
+        }
         // With `bootstrap`, only the cluster there can report whether it has an authorizer.
         let authorization = broker.authorization.clone();
         let authorization = authorization.or(file.bootstrap.as_ref().map(|_| Default::default()));
-        Registry::bind(file, self.folder(), address, authorization, broker.io).map(Some)
+        Ok(Some(RegistrySettings { file: file.clone(), address, authorization }))
     }
 
     /// Prepares the OTLP exporter of `broker`, if the configuration file has a section for it.
@@ -155,10 +181,30 @@ impl ServeArgs {
     }
 }
 
-/// The clients of the cluster that run in a broker's process.
+/// The parts of a configuration file that are for the services.
+pub(crate) struct ServiceSections {
+    registry: FileRegistry,
+    console: FileConsole,
+    otlp: Option<FileOtlp>,
+    memory: Option<String>,
+}
+
+impl ServiceSections {
+    pub(crate) fn of(file: &FileConfig) -> Self {
+        Self {
+            registry: file.registry.clone(),
+            console: file.console.clone(),
+            otlp: file.otlp.clone(),
+            memory: file.services_memory.clone(),
+        }
+    }
+}
+
+/// The clients of the cluster that start and stop with a broker.
 pub(crate) struct Services {
-    pub(crate) registry: Option<Registry>,
-    console: Option<Console>,
+    supervisor: Option<Supervisor>,
+    pub(crate) registry_url: Option<String>,
+    console_url: Option<String>,
     otlp: Option<Otlp>,
     pub(crate) demo: Option<Demo>,
 }
@@ -168,30 +214,22 @@ pub(crate) fn run(config: BrokerConfig, services: Services) -> Result<(), CliErr
     let advertised = config.advertise.clone().map(|(host, port)| {
         client::Broker { id: config.broker_id.get(), host, port, rack: None }.address()
     });
+    // The services stop when they are dropped, which must not happen on a shard.
+    let owner = Arc::new(services);
+    let services = Arc::clone(&owner);
     broker::run(config, move |serving| {
-        let or_local = |cluster: &ClusterConfig| {
-            let mut cluster = cluster.clone();
-            if cluster.bootstrap.is_empty() {
-                // The advertised address may be unreachable from here, as in a container.
-                let local = reachable(serving.kafka).to_string();
-                cluster.address_overrides.extend(advertised.clone().zip(Some(local.clone())));
-                cluster.bootstrap = vec![local];
-            }
-            cluster
-        };
-        if let Some(registry) = &services.registry {
-            registry.serve(or_local(&registry.cluster));
-        }
-        if let Some(console) = &services.console {
-            console.serve(or_local(&console.cluster));
+        let address = reachable(serving.kafka).to_string();
+        let local = LocalBroker { address, advertised: advertised.clone() };
+        if let Some(supervisor) = &services.supervisor {
+            supervisor.start(local.clone());
         }
         if let Some(otlp) = &services.otlp {
-            otlp.exporter.start(or_local(&otlp.cluster));
+            otlp.exporter.start(local.complete(otlp.cluster.clone()));
         }
         if let Some(demo) = &services.demo {
-            demo.start(or_local(&ClusterConfig::kafka("")));
+            demo.start(local.complete(ClusterConfig::kafka("")));
         }
-        let console = services.console.as_ref().map(|it| it.url().to_owned());
+        let console = services.console_url.clone();
         // Scripts read the log after the `ready` line, and standard output may block.
         let (serving, advertised) = (serving.clone(), advertised.clone());
         logs::after_flush(move || announce(&serving, advertised.as_deref(), console.as_deref()));

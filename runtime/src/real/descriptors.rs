@@ -23,10 +23,6 @@ pub struct DescriptorShares {
     pub broker_connections: usize,
     /// Connections to a coordinator that runs in the broker's process.
     pub coordinator_connections: usize,
-    /// Connections to the schema registry.
-    pub registry_connections: usize,
-    /// Connections to the console.
-    pub console_connections: usize,
 }
 
 impl DescriptorShares {
@@ -36,8 +32,6 @@ impl DescriptorShares {
             log_files: open_files / 8 * 3,
             broker_connections: open_files / 3,
             coordinator_connections: open_files / 16,
-            registry_connections: open_files / 32,
-            console_connections: open_files / 64,
         }
     }
 

@@ -1,6 +1,4 @@
-//! Defenses against other web sites: DNS rebinding, forged requests and injected markup.
-
-use std::net::IpAddr;
+//! Defenses against other web sites: forged requests and injected markup.
 
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method};
@@ -31,20 +29,10 @@ pub(crate) fn header<'a>(head: &'a Parts, name: &str) -> Option<&'a str> {
     head.headers.get(name).map(|value| value.to_str().unwrap_or_default())
 }
 
-/// Fails with 403 for a foreign `Host` or a request from another site, and with 415 for a change
-/// that is not JSON.
+/// Fails with 403 for a request from another site, and with 415 for a change that is not JSON.
 pub(crate) fn check(config: &ConsoleConfig, head: &Parts) -> Result<(), ApiError> {
     let host = header(head, "host").unwrap_or_default();
     let is_configured = |name: &str| config.hosts.iter().any(|it| it.eq_ignore_ascii_case(name));
-    // With authentication a rebound name gains nothing, because it gets no cookie.
-    if !config.requires_authentication {
-        let name = without_port(host);
-        let is_fixed = name.eq_ignore_ascii_case("localhost") || name.parse::<IpAddr>().is_ok();
-        if !is_fixed && !is_configured(name) && !is_configured(host) {
-            let message = format!("the host {host:?} is not allowed; add it to [console] hosts");
-            return Err(ApiError::new(403, message));
-        }
-    }
     let is_cross_site = matches!(header(head, "sec-fetch-site"), Some("cross-site" | "same-site"));
     if head.method == Method::GET || head.method == Method::HEAD {
         // Another site cannot read the response, but could start searches and time them.
@@ -72,11 +60,4 @@ pub(crate) fn check(config: &ConsoleConfig, head: &Parts) -> Result<(), ApiError
         return Ok(());
     }
     Err(ApiError::new(415, "set the header Content-Type: application/json"))
-}
-
-fn without_port(host: &str) -> &str {
-    match host.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-        Some((address, _)) => address,
-        None => host.split_once(':').map_or(host, |(name, _)| name),
-    }
 }

@@ -5,7 +5,7 @@
 //! `docs/internals/console.md` describes the design.
 //!
 //! ```text
-//! HTTP thread     guard (Host, Origin, headers) -> assets
+//! HTTP thread     guard (Origin, headers) -> assets
 //! bridge thread   routes -> sessions -> api/* -> records/*, the `client` crate
 //! ```
 
@@ -20,6 +20,7 @@ mod routes;
 mod sessions;
 
 use std::cell::{Cell, OnceCell};
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -30,22 +31,28 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use client::ClusterConfig;
 use runtime::{Nanos, World};
-use service_http::{ApiError, Bridge, Context, MAX_BODY_BYTES, Metrics, Session};
-use tokio::sync::Semaphore;
+use service_http::{
+    ApiError, Bridge, Context, KeyedSemaphore, MAX_BODY_BYTES, Metrics, Session, SignInLimiter,
+};
 
 pub use crate::assets::ReadAsset;
+use crate::registry::SchemaCache;
 pub use crate::registry::{RegistryRequest, SchemaRegistry};
+use crate::request::Waiting;
 use crate::routes::Routes;
 use crate::sessions::Sessions;
 
 const API_PREFIX: &str = "/api/v1";
-/// Requests that read records at the same time. Each holds one fetch response in memory.
+/// API requests in progress, including those whose client has disconnected.
+const MAX_REQUESTS: usize = 512;
+/// Requests that read or encode records at the same time. Each can hold a decompressed batch.
 const MAX_READERS: usize = 4;
+const MAX_READERS_PER_CALLER: usize = 2;
 
 /// The settings of the console.
 #[derive(Clone)]
 pub struct ConsoleConfig {
-    /// The id of the broker in this process. It is part of the cookie's name.
+    /// The id of the broker that serves the console. It is part of the cookie's name.
     pub broker_id: i32,
     /// Whether users sign in with SCRAM credentials. Otherwise they are `User:ANONYMOUS`.
     pub requires_authentication: bool,
@@ -72,7 +79,11 @@ struct Console {
     metrics: Metrics,
     routes: Routes,
     sessions: Sessions,
-    readers: Semaphore,
+    sign_ins: Arc<SignInLimiter>,
+    schemas: SchemaCache,
+    readers: KeyedSemaphore<String>,
+    /// Each call occupies one of the four blocking threads, so a caller makes one at a time.
+    registry_calls: KeyedSemaphore<String>,
     /// When the scans have used up the bytes that they have read so far.
     scan_clock: Cell<Nanos>,
 }
@@ -85,14 +96,16 @@ thread_local! {
 struct Frontend {
     config: Arc<ConsoleConfig>,
     bridge: Bridge,
+    requests: Arc<KeyedSemaphore<IpAddr>>,
     metrics: Metrics,
 }
 
-/// Builds the console's handler for [`service_http::Server::bind`]. The server must not
+/// Builds the console's handler for [`service_http::Server::start`]. The server must not
 /// authenticate callers itself.
 pub fn service(config: ConsoleConfig, context: Context) -> Router {
     let Context { bridge, metrics, .. } = context;
-    let frontend = Frontend { config: Arc::new(config), bridge, metrics };
+    let requests = Arc::new(KeyedSemaphore::new(MAX_REQUESTS, MAX_REQUESTS / 4));
+    let frontend = Frontend { config: Arc::new(config), bridge, requests, metrics };
     Router::new().fallback(async move |request: axum::extract::Request| {
         let mut response = frontend.handle(request).await.into_response();
         guard::add_security_headers(response.headers_mut());
@@ -102,7 +115,7 @@ pub fn service(config: ConsoleConfig, context: Context) -> Router {
 
 impl Frontend {
     async fn handle(self, request: axum::extract::Request) -> Result<Response, ApiError> {
-        let (head, body) = request.into_parts();
+        let (mut head, body) = request.into_parts();
         guard::check(&self.config, &head).inspect_err(|error| {
             if error.code == 403 && self.metrics.count("foreign_requests") {
                 tracing::warn!(target: "audit", %error, "console request rejected");
@@ -112,8 +125,15 @@ impl Frontend {
             return assets::serve(&self.config, &head);
         }
         let body = to_bytes(body, MAX_BODY_BYTES).await.map_err(|it| ApiError::new(400, it))?;
+        let waiting = Arc::new(Waiting);
+        head.extensions.insert(Arc::downgrade(&waiting));
+        let permit = self.requests.acquire(request::host(&head), 1).await;
         let bridge = self.bridge.clone();
-        bridge.run(async move |session| self.run(&session, head, body).await).await
+        let job = async move |session: Rc<Session>| {
+            let _permit = permit;
+            self.run(&session, head, body).await
+        };
+        bridge.run(job).await
     }
 
     async fn run(self, session: &Session, head: Parts, body: Bytes) -> Response {
@@ -125,7 +145,10 @@ impl Frontend {
                 metrics: self.metrics,
                 routes: Routes::new(),
                 sessions: Sessions::default(),
-                readers: Semaphore::new(MAX_READERS),
+                sign_ins: Arc::default(),
+                schemas: SchemaCache::default(),
+                readers: KeyedSemaphore::new(MAX_READERS, MAX_READERS_PER_CALLER),
+                registry_calls: KeyedSemaphore::new(3, 1),
                 scan_clock: Cell::new(Nanos::ZERO),
             })
         };

@@ -2,7 +2,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,10 +14,14 @@ use service_schemas::Schema;
 
 use crate::error::{Error, Result};
 use crate::request::Request;
+use crate::sessions::SessionKey;
 
 /// A revoked ACL and a new schema take effect within this time.
 const CACHE_LIFETIME: Duration = Duration::from_secs(60);
-const MAX_CACHED: usize = 256;
+/// The memory of the cached schemas. One request may hold as much again.
+pub(crate) const MAX_CACHED_BYTES: usize = 32 << 20;
+/// Charging each entry at least this much bounds their number.
+const MIN_ENTRY_BYTES: usize = 16 << 10;
 
 /// A request to the REST API of the schema registry.
 #[derive(Debug)]
@@ -53,11 +56,34 @@ pub trait SchemaRegistry: Send + Sync {
     ) -> Result<Schema, ApiError>;
 }
 
-pub(crate) type SchemaLookup = Result<Rc<Schema>>;
+/// A schema, or why the registry did not return it.
+#[derive(Clone)]
+pub(crate) struct SchemaLookup {
+    pub(crate) schema: Result<Arc<Schema>>,
+    /// An estimate of its memory.
+    pub(crate) bytes: usize,
+}
 
-/// One user's lookups by subject and id, including the failed ones.
+/// A session, a subject and a schema id.
+type CacheKey = (SessionKey, String, SchemaId);
+
+/// The lookups of all sessions, including the rejected ones, and their times.
 #[derive(Default)]
-pub(crate) struct SchemaCache(RefCell<BTreeMap<(String, SchemaId), (SchemaLookup, Nanos)>>);
+pub(crate) struct SchemaCache(RefCell<BTreeMap<CacheKey, (SchemaLookup, Nanos)>>);
+
+impl SchemaCache {
+    /// Adds `lookup` if it can fit, and evicts the oldest entries until it does.
+    fn insert(&self, key: CacheKey, lookup: SchemaLookup, now: Nanos) {
+        let Some(available) = MAX_CACHED_BYTES.checked_sub(lookup.bytes) else { return };
+        let mut entries = self.0.borrow_mut();
+        entries.retain(|_, (_, at)| now.since(*at) < CACHE_LIFETIME);
+        while entries.values().map(|(it, _)| it.bytes).sum::<usize>() > available {
+            let oldest = entries.values().map(|(_, at)| *at).min();
+            entries.retain(|_, (_, at)| Some(*at) > oldest);
+        }
+        entries.insert(key, (lookup, now));
+    }
+}
 
 impl Request {
     fn registry_client(&self) -> Result<Arc<dyn SchemaRegistry>> {
@@ -68,29 +94,42 @@ impl Request {
 
     pub(crate) async fn registry(&self, request: RegistryRequest) -> Result<Value> {
         let (client, user) = (self.registry_client()?, self.identity.credentials.clone());
-        let response = self.console.world.blocking(move || client.call(user.as_ref(), request));
-        response.await.map_err(|error| Error::new(500, error))?.map_err(registry_error)
+        let _permit = self.console.registry_calls.acquire(self.limit_key(), 1).await;
+        self.cancellation_check()()?;
+        self.blocking(move || client.call(user.as_ref(), request)).await?.map_err(registry_error)
     }
 
     pub(crate) fn cached_schema(&self, subject: &str, id: SchemaId) -> Option<SchemaLookup> {
-        let cache = self.identity.schemas.0.borrow();
-        let (lookup, at) = cache.get(&(subject.to_owned(), id))?;
+        let cache = self.console.schemas.0.borrow();
+        let (lookup, at) = cache.get(&(self.identity.key.clone(), subject.to_owned(), id))?;
         (self.console.world.now().since(*at) < CACHE_LIFETIME).then(|| lookup.clone())
     }
 
-    pub(crate) async fn schema(&self, subject: &str, id: SchemaId) -> SchemaLookup {
-        if let Some(Ok(schema)) = self.cached_schema(subject, id) {
-            return Ok(schema);
-        }
+    /// Fetches a schema without caching it, and estimates its memory in bytes.
+    pub(crate) async fn fetch_schema(
+        &self,
+        subject: &str,
+        id: SchemaId,
+    ) -> Result<(Schema, usize)> {
         let (client, user) = (self.registry_client()?, self.identity.credentials.clone());
-        let (world, name) = (&self.console.world, subject.to_owned());
-        let found = world.blocking(move || client.schema(user.as_ref(), id, &name)).await;
-        let lookup = found.map_err(|it| Error::new(500, it))?.map(Rc::new).map_err(registry_error);
-        let mut cache = self.identity.schemas.0.borrow_mut();
-        if cache.len() >= MAX_CACHED {
-            cache.clear();
+        let subject = subject.to_owned();
+        let fetch = move || {
+            let schema = client.schema(user.as_ref(), id, &subject).map_err(registry_error)?;
+            let bytes = schema.prepare();
+            Ok((schema, bytes))
+        };
+        self.blocking(fetch).await?
+    }
+
+    /// Fetches and caches a schema for decoding. Encoding with it would exceed its estimated size.
+    pub(crate) async fn look_up_schema(&self, subject: &str, id: SchemaId) -> SchemaLookup {
+        let fetched = self.fetch_schema(subject, id).await;
+        let bytes = fetched.as_ref().map_or(0, |(_, bytes)| *bytes).max(MIN_ENTRY_BYTES);
+        let lookup = SchemaLookup { schema: fetched.map(|(it, _)| Arc::new(it)), bytes };
+        let key = (self.identity.key.clone(), subject.to_owned(), id);
+        if !lookup.schema.as_ref().is_err_and(|error| error.status() >= 500) {
+            self.console.schemas.insert(key, lookup.clone(), self.console.world.now());
         }
-        cache.insert((subject.to_owned(), id), (lookup.clone(), world.now()));
         lookup
     }
 }
@@ -98,4 +137,15 @@ impl Request {
 /// The registry's 401 must not end the console's session.
 fn registry_error(error: ApiError) -> Error {
     if error.status() == 401 { Error::new(403, error) } else { Error(error) }
+}
+
+#[test]
+fn cache_keeps_the_newest_schemas_that_fit() {
+    let cache = SchemaCache::default();
+    for (id, mebibytes) in [(1_u8, 10), (2, 10), (3, 10), (4, 20), (5, 33)] {
+        let lookup = SchemaLookup { schema: Err(Error::new(404, "")), bytes: mebibytes << 20 };
+        let now = Nanos::ZERO + Duration::from_secs(id.into());
+        cache.insert((vec![id], String::new(), SchemaId::Number(1)), lookup, now);
+    }
+    assert_eq!(cache.0.borrow().keys().map(|key| key.0[0]).collect::<Vec<_>>(), [3, 4]);
 }

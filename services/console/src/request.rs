@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
 use std::str::FromStr;
+use std::sync::Weak;
 use std::time::Duration;
 
 use axum::http::header::CONTENT_TYPE;
@@ -16,7 +17,7 @@ use client::{Admin, AuthorizedResource};
 use inspect::Query;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use service_http::Caller;
+use service_http::{Caller, KeyedPermit};
 use utoipa::{IntoParams, ToSchema};
 
 use crate::Console;
@@ -124,7 +125,41 @@ pub(crate) fn json_response(json: impl Into<Bytes>) -> Response {
     response
 }
 
+/// Exists while the client waits for the response. A request has a weak reference to it.
+pub(crate) struct Waiting;
+
 impl Request {
+    /// Returns a check for any thread, which fails once the client no longer waits for a response.
+    pub(crate) fn cancellation_check(&self) -> impl Fn() -> Result<()> + Send + use<> {
+        let waiting = self.head.extensions.get::<Weak<Waiting>>().cloned().unwrap_or_default();
+        move || match waiting.strong_count() {
+            0 => Err(Error::new(408, "the request was cancelled")),
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn limit_key(&self) -> String {
+        let principal = format!("User:{}", self.identity.user());
+        Caller { principal, host: host(&self.head) }.limit_key()
+    }
+
+    /// Waits until this request may read or encode records. Fails with 429 after 10 s.
+    pub(crate) async fn reader_permit(&self) -> Result<KeyedPermit> {
+        let permit = self.console.readers.acquire(self.limit_key(), 1);
+        let Ok(permit) = self.console.world.timeout(Duration::from_secs(10), permit).await else {
+            return Err(Error::new(429, "too many requests are reading records; try again"));
+        };
+        self.cancellation_check()().map(|()| permit)
+    }
+
+    /// Runs `work` on another thread, so that it does not delay other requests.
+    pub(crate) async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T> {
+        self.console.world.blocking(work).await.map_err(|error| Error::new(500, error))
+    }
+
     pub(crate) fn new(
         console: Rc<Console>,
         identity: Rc<Identity>,

@@ -11,29 +11,26 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use axum::http::request::Parts;
-use client::{Cluster, ClusterConfig, Credentials, Secret};
+use client::{ChannelError, ClientError, Cluster, ClusterConfig, Credentials, Secret};
 use ring::digest::{SHA256, digest};
 use runtime::{Nanos, TaskClass};
-use tokio::sync::Semaphore;
+use service_http::ApiError;
 
 use crate::Console;
 use crate::api::overview::ProblemCache;
 use crate::error::{Error, Result};
 use crate::guard::header;
-use crate::registry::SchemaCache;
 
 pub(crate) const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
 /// How long the connections of a script or of the anonymous user are reused.
 const REUSE_LIFETIME: Duration = Duration::from_secs(300);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
+const SIGN_IN_WAIT: Duration = Duration::from_secs(15);
 const MAX_SESSIONS: usize = 1024;
 const MAX_SESSIONS_PER_USER: usize = 32;
 const MAX_CREDENTIAL_BYTES: usize = 1024;
 /// Pages must load while a broker is unresponsive, so their requests time out early.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Authentications in progress. Brokers delay the ones that fail.
-static SIGN_INS: Semaphore = Semaphore::const_new(64);
 
 /// The SHA-256 digest of a cookie or of an `Authorization` header.
 pub(crate) type SessionKey = Vec<u8>;
@@ -46,7 +43,6 @@ pub(crate) struct Identity {
     pub(crate) queries: Cluster,
     /// For changes and records. Brokers respond in order, so these must not delay `queries`.
     pub(crate) data: Cluster,
-    pub(crate) schemas: SchemaCache,
     pub(crate) problems: ProblemCache,
     /// The last audited read, as its action and topic, and its time.
     pub(crate) last_read: RefCell<Option<(String, Nanos)>>,
@@ -127,13 +123,20 @@ impl Console {
         }) {
             return Err(Error::new(401, "the user name or the password is not valid"));
         }
-        let Ok(_permit) = SIGN_INS.try_acquire() else {
+        let user = credentials.as_ref().map(|it| it.user.as_str());
+        let permit = self.sign_ins.acquire(user.unwrap_or_default(), host);
+        let Ok(permit) = self.world.timeout(SIGN_IN_WAIT, permit).await else {
             return Err(Error::new(429, "too many sign-ins are in progress; try again"));
         };
         let config = ClusterConfig { credentials: credentials.clone(), ..self.cluster.clone() };
-        let user = credentials.as_ref().map(|it| it.user.as_str());
-        let data = Cluster::connect(&self.world, config.clone()).await.map_err(Error::from);
-        let data = data.inspect_err(|error| {
+        let data = Cluster::connect(&self.world, config.clone()).await;
+        permit.finish(data.is_ok());
+        if let (Some(_), Err(error @ ClientError::Channel(ChannelError::Lost { .. }))) =
+            (user, &data)
+        {
+            return Err(ApiError::sign_in_interrupted(error).into());
+        }
+        let data = data.map_err(Error::from).inspect_err(|error| {
             if error.status() == 401 && self.metrics.count("authentication_failures") {
                 tracing::warn!(target: "audit", %host, user, "console authentication failed");
             }
@@ -144,7 +147,6 @@ impl Console {
             credentials,
             queries: Cluster::connect(&self.world, config).await?,
             data,
-            schemas: SchemaCache::default(),
             problems: ProblemCache::default(),
             last_read: RefCell::default(),
             expires_at: self.world.now() + lifetime,

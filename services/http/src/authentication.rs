@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::HeaderMap;
@@ -14,22 +15,20 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use client::{ChannelError, ClientError, Cluster, ClusterConfig, Credentials, Secret};
 use ring::digest::{SHA256, digest};
 use serde_json::Value;
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::bridge::Bridge;
 use crate::error::ApiError;
+use crate::limits::{SignInLimiter, SignInPermit};
 use crate::metrics::Metrics;
 
 /// How long validated credentials are accepted without another check by a broker.
 const CACHE_TTL: Duration = Duration::from_secs(10);
+const ANONYMOUS: &str = "User:ANONYMOUS";
 const MAX_CACHED: usize = 10_000;
-/// Validations in progress. Each holds a connection to a broker.
-const MAX_VALIDATIONS: usize = 64;
 /// Bytes of a user name in the audit log.
 const MAX_LOGGED_NAME_BYTES: usize = 256;
-
-static VALIDATIONS: Semaphore = Semaphore::const_new(MAX_VALIDATIONS);
 
 /// The accepted authentication schemes. With neither, every caller is `User:ANONYMOUS`.
 #[derive(Clone, Debug, Default)]
@@ -56,6 +55,14 @@ pub struct Caller {
     pub host: IpAddr,
 }
 
+impl Caller {
+    /// The key under which the caller's work is limited: the principal or, without authentication,
+    /// the address.
+    pub fn limit_key(&self) -> String {
+        if self.principal == ANONYMOUS { self.host.to_string() } else { self.principal.clone() }
+    }
+}
+
 /// The contents of an `Authorization` header.
 enum Authorization {
     Password(Credentials),
@@ -66,13 +73,14 @@ pub(crate) struct Authenticator {
     config: AuthenticationConfig,
     bridge: Bridge,
     metrics: Metrics,
+    sign_ins: Arc<SignInLimiter>,
     /// Principal and expiry, by the SHA-256 digest of the `Authorization` header.
     cache: Mutex<BTreeMap<Vec<u8>, (String, Instant)>>,
 }
 
 impl Authenticator {
     pub(crate) fn new(config: AuthenticationConfig, bridge: Bridge, metrics: Metrics) -> Self {
-        Self { config, bridge, metrics, cache: Mutex::default() }
+        Self { config, bridge, metrics, sign_ins: Arc::default(), cache: Mutex::default() }
     }
 
     /// The value of `WWW-Authenticate` in a 401 response.
@@ -87,16 +95,19 @@ impl Authenticator {
         host: IpAddr,
     ) -> Result<Caller, ApiError> {
         if !self.config.is_required() {
-            return Ok(Caller { principal: "User:ANONYMOUS".to_owned(), host });
+            return Ok(Caller { principal: ANONYMOUS.to_owned(), host });
         }
         let Some(header) = headers.get(AUTHORIZATION) else {
             return Err(ApiError::new(401, "authentication is required"));
         };
         let key = digest(&SHA256, header.as_bytes()).as_ref().to_vec();
-        if let Some((principal, expiry)) = self.cache.lock().await.get(&key)
-            && Instant::now() < *expiry
-        {
-            return Ok(Caller { principal: principal.clone(), host });
+        let cached = async || {
+            let cache = self.cache.lock().await;
+            let (principal, _) = cache.get(&key).filter(|(_, expiry)| Instant::now() < *expiry)?;
+            Some(Caller { principal: principal.clone(), host })
+        };
+        if let Some(caller) = cached().await {
+            return Ok(caller);
         }
         let Some(authorization) = header.to_str().ok().and_then(|text| self.parse(text)) else {
             return Err(self.reject(host, "", "malformed credentials or unsupported scheme"));
@@ -105,10 +116,18 @@ impl Authenticator {
             Authorization::Password(Credentials { user, .. })
             | Authorization::Token { user, .. } => user.clone(),
         };
-        let ttl = match self.validate(authorization).await? {
+        let permit = self.sign_ins.acquire(&user, host).await;
+        // An earlier request may have validated the same credentials meanwhile.
+        if let Some(caller) = cached().await {
+            return Ok(caller);
+        }
+        let ttl = match self.validate(authorization, permit).await? {
             Ok(ttl) => ttl,
             Err(ClientError::Channel(ChannelError::Authentication { reason, .. })) => {
                 return Err(self.reject(host, &user, &reason));
+            }
+            Err(error @ ClientError::Channel(ChannelError::Lost { .. })) => {
+                return Err(ApiError::sign_in_interrupted(error));
             }
             Err(error) => return Err(ApiError::unavailable(error)),
         };
@@ -148,8 +167,8 @@ impl Authenticator {
     async fn validate(
         &self,
         authorization: Authorization,
+        permit: SignInPermit,
     ) -> Result<Result<Duration, ClientError>, ApiError> {
-        let permit = VALIDATIONS.acquire().await.map_err(ApiError::unavailable)?;
         self.bridge
             .run(async move |session| {
                 let (credentials, token, expires_ms) = match authorization {
@@ -159,8 +178,9 @@ impl Authenticator {
                     }
                 };
                 let config = ClusterConfig { credentials, token, ..session.config.clone() };
-                Cluster::connect(&session.world, config).await?;
-                drop(permit);
+                let connected = Cluster::connect(&session.world, config).await;
+                permit.finish(connected.is_ok());
+                connected?;
                 let left_ms =
                     expires_ms.unwrap_or(i64::MAX).saturating_sub(session.world.wall_ms());
                 Ok(CACHE_TTL.min(Duration::from_millis(left_ms.try_into().unwrap_or(0))))

@@ -53,6 +53,7 @@ struct CachedAcls {
 pub struct Permissions {
     principal: String,
     host: String,
+    limit_key: String,
     /// `None` if every operation is allowed.
     acls: Option<Arc<Acls>>,
     allow_if_no_acl: bool,
@@ -77,6 +78,7 @@ impl Authorizer {
         Ok(Permissions {
             principal: caller.principal.clone(),
             host: caller.host.to_canonical().to_string(),
+            limit_key: caller.limit_key(),
             acls: if config.is_some() { self.acls().await? } else { None },
             allow_if_no_acl: config.is_some_and(|it| it.allow_everyone_if_no_acl_found),
             metrics: self.metrics.clone(),
@@ -132,6 +134,11 @@ impl Authorizer {
 }
 
 impl Permissions {
+    /// The key of the caller's limits; see [`Caller::limit_key`].
+    pub fn limit_key(&self) -> &str {
+        &self.limit_key
+    }
+
     /// Whether no ACLs apply: the cluster has no authorizer, or the caller is a super user.
     pub fn is_unrestricted(&self) -> bool {
         self.acls.is_none()

@@ -30,6 +30,13 @@ impl ApiError {
         Self::new(503, format_args!("the cluster is unavailable: {cause}"))
     }
 
+    /// Status 503: a broker closed the connection on which it was checking a caller's credentials.
+    pub fn sign_in_interrupted(cause: impl Display) -> Self {
+        let advice = "a broker also does this after too many wrong passwords for the user; try \
+                      again, or see its log";
+        Self::new(503, format_args!("{cause}; {advice}"))
+    }
+
     /// The first three digits of the code.
     pub fn status(&self) -> StatusCode {
         let status = if self.code < 1000 { self.code } else { self.code / 100 };

@@ -1,9 +1,9 @@
-//! The listener, its connections, and the steps that precede a service's handler.
+//! A service's connections, and the steps that precede a service's handler.
 
 use std::convert::Infallible;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, mpsc};
+use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -21,15 +21,16 @@ use hyper_util::service::TowerToHyperService;
 use runtime::{IoBackend, ShardsConfig};
 use security::tls::{FilesDigest, TlsFiles};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, watch};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::net::TcpStream;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, timeout, timeout_at};
 use tokio_rustls::TlsAcceptor;
 
 use crate::authentication::{AuthenticationConfig, Authenticator};
 use crate::authorization::{AuthorizationConfig, Authorizer};
 use crate::bridge::Bridge;
 use crate::error::{ApiError, StartError};
+use crate::limits::{Admission, Connections, KeyedSemaphore};
 use crate::metrics::Metrics;
 use crate::tls;
 
@@ -44,24 +45,22 @@ const BODY_MEMORY_BYTES: usize = 64 << 20;
 /// A body up to this size never waits for memory, so stalled uploads cannot block it. The
 /// connection limit bounds the total.
 const SMALL_BODY_BYTES: u32 = 64 << 10;
-const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
-
-type BuildRouter = Box<dyn FnOnce(Context) -> Router + Send>;
+const MAX_QUEUED_CONNECTIONS: usize = 64;
 
 /// The settings of a listener.
 #[derive(Clone, Debug)]
 pub struct ServerConfig {
     /// The name of the service in metrics, log lines and its thread name.
     pub name: &'static str,
-    /// The address to listen on.
-    pub address: SocketAddr,
+    /// The names that `Host` may have besides `localhost` and IP addresses; `None` allows any.
+    pub hosts: Option<Vec<String>>,
     /// The certificate for HTTPS; `None` serves plain HTTP.
     pub tls: Option<TlsFiles>,
     /// How callers authenticate.
     pub authentication: AuthenticationConfig,
     /// `None` if the cluster is known to have no authorizer.
     pub authorization: Option<AuthorizationConfig>,
-    /// Open connections. Further ones are closed at once.
+    /// Open connections. At the limit, addresses with few displace the one with the most.
     pub max_connections: usize,
     /// Time that a client has to read a response and to send the headers of its next request.
     pub idle_timeout: Duration,
@@ -79,81 +78,66 @@ pub struct Context {
     pub metrics: Metrics,
 }
 
-/// A bound listener and its thread, which runs until the process exits.
-pub struct Server {
-    url: String,
-    start: mpsc::SyncSender<ClusterConfig>,
-}
+/// The thread of a service, which runs until this handle is dropped.
+pub struct Server(mpsc::Sender<std::net::TcpStream>);
 
 struct Shared {
     config: ServerConfig,
     router: TowerToHyperService<Router>,
     authenticator: Authenticator,
     metrics: Metrics,
-    body_memory: Semaphore,
+    body_memory: KeyedSemaphore<IpAddr>,
+}
+
+impl ServerConfig {
+    /// Checks that the certificate, if any, can be loaded.
+    ///
+    /// # Errors
+    /// The certificate or its key is missing or invalid.
+    pub fn check_certificate(&self) -> Result<(), StartError> {
+        self.load_certificate().map(drop)
+    }
+
+    fn load_certificate(&self) -> Result<Option<(TlsAcceptor, FilesDigest)>, StartError> {
+        let Some(files) = &self.tls else { return Ok(None) };
+        let engine = ShardsConfig { io: self.io, ..ShardsConfig::default() };
+        let load = |world| async move { tls::load(&world, files).await };
+        Ok(Some(runtime::block_on_with(&engine, load)??))
+    }
 }
 
 impl Server {
-    /// Binds the address and starts the thread. Connections queue until [`Server::serve`].
-    ///
-    /// Call it from an unpinned thread, because the new thread inherits the CPU affinity.
+    /// Starts the thread of a service that is a client of `cluster`. The thread inherits the
+    /// caller's CPU affinity and signal mask.
     ///
     /// # Errors
-    /// The address cannot be bound, the certificate cannot be loaded, or no thread can be started.
-    pub fn bind(
+    /// The certificate cannot be loaded, or no thread can be started.
+    pub fn start(
         config: ServerConfig,
-        service: impl FnOnce(Context) -> Router + Send + 'static,
+        cluster: ClusterConfig,
+        service: Box<dyn FnOnce(Context) -> Router + Send>,
     ) -> Result<Self, StartError> {
-        Self::bind_boxed(config, Box::new(service))
-    }
-
-    fn bind_boxed(config: ServerConfig, service: BuildRouter) -> Result<Self, StartError> {
-        let address = config.address;
-        let listener = std::net::TcpListener::bind(address)
-            .map_err(|error| StartError::Bind { address, error })?;
-        listener.set_nonblocking(true)?;
-        let engine = ShardsConfig { io: config.io, ..ShardsConfig::default() };
-        let certificate = match &config.tls {
-            Some(files) => Some(runtime::block_on_with(&engine, |world| async move {
-                tls::load(&world, files).await
-            })??),
-            None => None,
-        };
-        let scheme = if certificate.is_some() { "https" } else { "http" };
-        let url = format!("{scheme}://{}", listener.local_addr()?);
+        let certificate = config.load_certificate()?;
         let executor = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let listener = executor.block_on(async { TcpListener::from_std(listener) })?;
-
-        let (start, cluster) = mpsc::sync_channel(1);
-        let (masked, is_masked) = mpsc::sync_channel(1);
+        let (sender, accepted) = mpsc::channel(MAX_QUEUED_CONNECTIONS);
         std::thread::Builder::new().name(config.name.to_owned()).spawn(move || {
-            if masked.send(runtime::block_stop_signals()).is_ok()
-                && let Ok(cluster) = cluster.recv()
-            {
-                executor.block_on(run(listener, certificate, config, cluster, service));
-            }
+            executor.block_on(run(accepted, certificate, config, cluster, service));
         })?;
-        is_masked.recv().map_err(io::Error::other)??;
-        Ok(Self { url, start })
+        Ok(Self(sender))
     }
 
-    /// The base URL, such as `http://127.0.0.1:8081`.
-    pub fn url(&self) -> &str {
-        &self.url
-    }
-
-    /// Starts to accept requests, as a client of `cluster`. Only the first call has an effect.
-    pub fn serve(&self, cluster: ClusterConfig) {
-        drop(self.start.try_send(cluster));
+    /// Passes an accepted connection to the service's thread. Blocks while that thread is behind.
+    pub fn serve(&self, stream: std::net::TcpStream) {
+        drop(self.0.blocking_send(stream));
     }
 }
 
 async fn run(
-    listener: TcpListener,
+    mut accepted: mpsc::Receiver<std::net::TcpStream>,
     certificate: Option<(TlsAcceptor, FilesDigest)>,
     config: ServerConfig,
     cluster: ClusterConfig,
-    service: BuildRouter,
+    service: Box<dyn FnOnce(Context) -> Router + Send>,
 ) {
     let (bridge, metrics) = (Bridge::new(cluster, config.io), Metrics::default());
     let mut acceptor = None;
@@ -170,51 +154,53 @@ async fn run(
     }
     let authorizer = Authorizer::new(config.authorization.clone(), bridge.clone(), metrics.clone());
     let router = service(Context { bridge: bridge.clone(), authorizer, metrics: metrics.clone() });
-    let connections = Arc::new(Semaphore::new(config.max_connections.min(Semaphore::MAX_PERMITS)));
     let shared = Arc::new(Shared {
         router: TowerToHyperService::new(router),
         authenticator: Authenticator::new(config.authentication.clone(), bridge, metrics.clone()),
-        body_memory: Semaphore::new(BODY_MEMORY_BYTES),
+        body_memory: KeyedSemaphore::new(BODY_MEMORY_BYTES, BODY_MEMORY_BYTES / 4),
         metrics,
         config,
     });
     let (service, metrics) = (shared.config.name, &shared.metrics);
-    loop {
-        let (stream, peer) = match listener.accept().await {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                metrics.count("connection_errors");
-                tracing::warn!(service, %error, "failed to accept an HTTP connection");
-                sleep(ACCEPT_BACKOFF).await;
-                continue;
-            }
+    let mut connections = Connections::default();
+    while let Some(stream) = accepted.recv().await {
+        // This fails only if the client has already reset the connection.
+        let Ok(peer) = stream.peer_addr() else { continue };
+        let admission = connections.admit(peer.ip(), shared.config.max_connections);
+        let closed = match admission {
+            Admission::Accepted => None,
+            Admission::Replaces(host) => Some(host),
+            Admission::Rejected => Some(peer.ip()),
         };
-        let Ok(permit) = Arc::clone(&connections).try_acquire_owned() else {
-            if metrics.count("connections_rejected") {
-                tracing::warn!(service, %peer, "connection closed: connections-max is reached");
-            }
+        if let Some(host) = closed.filter(|_| metrics.count("connections_rejected")) {
+            tracing::warn!(service, %host, "connection closed: connections-max is reached");
+        }
+        if matches!(admission, Admission::Rejected) {
             continue;
-        };
+        }
         let (shared, tls) = (Arc::clone(&shared), acceptor.as_ref().map(|it| it.borrow().clone()));
-        tokio::spawn(async move {
+        // Boxed, because the handle of an ended task keeps the memory of an unboxed future.
+        let task = tokio::spawn(Box::pin(async move {
             if let Err(error) = shared.serve_connection(stream, peer.ip(), tls).await
                 && shared.metrics.count("connection_errors")
             {
                 tracing::info!(service, %peer, %error, "HTTP connection failed");
             }
-            drop(permit);
-        });
+        }));
+        connections.insert(peer.ip(), task.abort_handle());
     }
 }
 
 impl Shared {
     async fn serve_connection(
         self: &Arc<Self>,
-        stream: TcpStream,
+        stream: std::net::TcpStream,
         host: IpAddr,
         tls: Option<TlsAcceptor>,
     ) -> io::Result<()> {
         stream.set_nodelay(true)?;
+        stream.set_nonblocking(true)?;
+        let stream = TcpStream::from_std(stream)?;
         // One deadline covers the handshake, the headers and writing the response.
         let (deadline, mut current) = watch::channel(Instant::now() + self.config.idle_timeout);
         let expired = async move {
@@ -280,6 +266,16 @@ impl Shared {
 
     async fn handle(&self, request: Request<Incoming>, host: IpAddr) -> Result<Response, ApiError> {
         let (mut head, body) = request.into_parts();
+        if let Some((hosts, name)) = self.config.hosts.as_ref().zip(head.headers.get("host"))
+            && !security::host::is_allowed(name.to_str().unwrap_or_default(), hosts)
+        {
+            let service = self.config.name;
+            let message = format!("the host {name:?} is not allowed; add it to [{service}] hosts");
+            if self.metrics.count("foreign_requests") {
+                tracing::warn!(target: "audit", error = message, "{service} request rejected");
+            }
+            return Err(ApiError::new(403, message));
+        }
         let caller = self.authenticator.authenticate(&head.headers, host).await?;
         if head.method == Method::GET && head.uri.path() == "/metrics" {
             let accept = head.headers.get("accept").map(HeaderValue::as_bytes);
@@ -292,9 +288,9 @@ impl Shared {
         // A chunked body has no declared length and reserves the maximum.
         let length = body.size_hint().upper().unwrap_or(MAX_BODY_BYTES as u64);
         let length = u32::try_from(length).ok().filter(|it| *it as usize <= MAX_BODY_BYTES);
-        let _memory = match length.ok_or_else(too_large)? {
+        let memory = match length.ok_or_else(too_large)? {
             0..=SMALL_BODY_BYTES => None,
-            length => self.body_memory.acquire_many(length).await.ok(),
+            length => Some(Arc::new(self.body_memory.acquire(host, length).await)),
         };
         let body = to_bytes(Body::new(body), MAX_BODY_BYTES).await.map_err(|error| {
             let cause = error.into_inner();
@@ -305,6 +301,8 @@ impl Shared {
             }
         })?;
         head.extensions.insert(caller);
+        // A handler can keep the request after its client has disconnected.
+        head.extensions.insert(memory.clone());
         let Ok(response) = self.router.call(Request::from_parts(head, Body::from(body))).await;
         Ok(response)
     }

@@ -25,8 +25,8 @@ use std::time::Duration;
 
 use axum::Router;
 use serde_json::Value;
-use service_http::{ApiError, Authorizer, Context, Permissions};
-use tokio::sync::{Mutex, Semaphore};
+use service_http::{ApiError, Authorizer, Context, KeyedSemaphore, Permissions};
+use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::changes::Change;
@@ -34,19 +34,19 @@ use crate::error::{Result, error};
 use crate::store::Store;
 use crate::writer::{AppendError, Writer};
 
-/// Threads that parse and compare schemas at the same time. They compete with the shards for CPU.
-const MAX_PARSERS: usize = 2;
+/// Threads that parse and compare schemas at the same time. A caller gets one of them.
+const MAX_PARSERS: usize = 4;
 /// No new attempt starts after this time. It is shorter than the HTTP request timeout, so that the
 /// response can name the cause.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(25);
 const MAX_RETRY_BACKOFF_MS: u32 = 500;
 
-/// Builds the registry's handler. Pass it to [`service_http::Server::bind`].
+/// Builds the registry's handler. Pass it to [`service_http::Server::start`].
 pub fn service(context: Context) -> Router {
     let registry = Registry {
         store: Arc::new(Store::new(context.bridge, context.metrics)),
         authorizer: context.authorizer,
-        parsers: Arc::new(Semaphore::new(MAX_PARSERS)),
+        parsers: KeyedSemaphore::new(MAX_PARSERS, 1),
         writer: Arc::default(),
     };
     Router::new().fallback(api::handle).with_state(Arc::new(registry))
@@ -55,7 +55,7 @@ pub fn service(context: Context) -> Router {
 struct Registry {
     store: Arc<Store>,
     authorizer: Authorizer,
-    parsers: Arc<Semaphore>,
+    parsers: KeyedSemaphore<Option<String>>,
     /// The lock serializes the writes of this instance.
     writer: Arc<Mutex<Option<Writer>>>,
 }
@@ -79,12 +79,14 @@ impl Audit {
 }
 
 impl Registry {
-    /// Runs CPU-intensive `work` on the blocking pool.
+    /// Runs CPU-intensive `work` on the blocking pool, after the earlier work of `caller`. The
+    /// holder of the writer's lock passes `None`, because all other writers wait for it.
     async fn compute<T: Send + 'static>(
         &self,
+        caller: Option<&Permissions>,
         work: impl FnOnce(&Store) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let permit = Arc::clone(&self.parsers).acquire_owned().await.map_err(internal)?;
+        let permit = self.parsers.acquire(caller.map(|it| it.limit_key().to_owned()), 1).await;
         let store = Arc::clone(&self.store);
         let task = tokio::task::spawn_blocking(move || {
             let _permit = permit;
@@ -103,7 +105,7 @@ impl Registry {
         let deadline = Instant::now() + WRITE_TIMEOUT;
         let plan: Plan = Arc::new(plan);
         // Most registrations find an existing schema, and need not wait for other writes.
-        let (base, change) = self.plan(&plan).await?;
+        let (base, change) = self.plan(Some(&audit.permissions), &plan).await?;
         if change.records.is_empty() {
             return Ok(change.response);
         }
@@ -121,7 +123,7 @@ impl Registry {
             loop {
                 let (base, change) = match planned.take() {
                     Some(planned) => planned,
-                    None => timeout_at(deadline, registry.plan(&plan)).await.unwrap_or_else(
+                    None => timeout_at(deadline, registry.plan(None, &plan)).await.unwrap_or_else(
                         |elapsed| Err(error!(TIMEOUT, "The write timed out: {elapsed}")),
                     )?,
                 };
@@ -152,10 +154,14 @@ impl Registry {
     }
 
     /// Runs `plan` on a current state. Also returns the last offset that the state had before.
-    async fn plan(&self, plan: &Plan) -> Result<(Option<i64>, Change)> {
+    async fn plan(
+        &self,
+        caller: Option<&Permissions>,
+        plan: &Plan,
+    ) -> Result<(Option<i64>, Change)> {
         self.store.sync().await?;
         let plan = Arc::clone(plan);
-        self.compute(move |store| {
+        self.compute(caller, move |store| {
             let base = store.state().last_offset;
             Ok((base, plan(store)?))
         })

@@ -6,8 +6,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use client::acl::Operation;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use service_http::Permissions;
 use service_schemas::limits::MAX_REFERENCES;
 use service_schemas::{CompatibilityLevel, Reference, Schema, SchemaType, check_compatibility};
 use tokio::time::Instant;
@@ -38,6 +40,7 @@ pub(crate) struct Submission {
     pub(crate) subject: String,
     pub(crate) request: SchemaRequest,
     pub(crate) normalize: bool,
+    pub(crate) permissions: Permissions,
     /// No further version is parsed after this time.
     pub(crate) deadline: Instant,
 }
@@ -76,6 +79,12 @@ impl Dependencies {
             self.resolved.push((reference.name.clone(), target));
         }
         Ok(())
+    }
+
+    /// Requires `read` on every subject, because a response can quote any of their definitions.
+    fn authorize(&self, permissions: &Permissions) -> Result<()> {
+        let mut subjects = self.resolved.iter().map(|(_, target)| &target.subject);
+        subjects.try_for_each(|it| permissions.require(Operation::Read, &subject::resource(it)))
     }
 
     fn references(&self) -> Vec<Reference<'_>> {
@@ -258,6 +267,7 @@ impl Submission {
             reference.version = resolve(&state, &self.subject, reference, true)?.version;
         }
         let dependencies = Dependencies::of(&state, &self.subject, &references)?;
+        dependencies.authorize(&self.permissions)?;
         let normalize = self.normalize
             || state.effective_config(&self.subject).get("normalize") == Some(&json!(true));
         let is_import = state.effective_mode(&self.subject) == Mode::Import;
@@ -343,6 +353,11 @@ impl Submission {
             let found = check_compatibility(level, schema, &[&old]).map_err(invalid_schema)?;
             if !found.is_empty() {
                 let version = stored.version;
+                let references = &stored.definition.references;
+                let dependencies = Dependencies::of(&store.state(), &stored.subject, references)?;
+                if let Err(denial) = dependencies.authorize(&self.permissions) {
+                    return Ok(vec![format!("No details: {denial} ({level}, version {version})")]);
+                }
                 return Ok(found
                     .iter()
                     .map(|it| format!("{it} ({level}, version {version})"))

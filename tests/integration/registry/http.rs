@@ -33,10 +33,15 @@ pub(super) struct Response {
 impl Registry {
     /// Finds the port in the log of the most recent start.
     pub(super) fn from_log(log: &Path) -> Self {
+        Self::listening(log, "schema registry")
+    }
+
+    /// Like [`Registry::from_log`], for the service with this name in the log.
+    pub(super) fn listening(log: &Path, service: &str) -> Self {
         let mut port = None;
-        eventually("the registry's address in the log", || {
+        eventually("the service's address in the log", || {
             let log = fs::read_to_string(log).unwrap_or_default();
-            let line = log.lines().rfind(|line| line.contains("schema registry listening on"));
+            let line = log.lines().rfind(|line| line.contains(&format!("{service} listening on")));
             port = line.and_then(|line| line.rsplit(':').next()?.parse().ok());
             port.is_some()
         });

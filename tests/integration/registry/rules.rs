@@ -134,7 +134,8 @@ fn stalled_uploads_and_large_metadata_cannot_exhaust_memory() {
         stream.read_exact(&mut [0; b"HTTP/1.1 100 Continue\r\n\r\n".len()]).unwrap();
         stream
     };
-    let mut stalled: Vec<_> = (0..32).map(stall).collect();
+    // These take all the memory that one address may use.
+    let mut stalled: Vec<_> = (0..8).map(stall).collect();
     assert_eq!(registry.register("b", &avro(&[])), 2);
     stalled[0].set_nonblocking(true).unwrap();
     assert!(stalled[0].read(&mut [0]).is_err(), "the registration waited for a stalled upload");

@@ -171,3 +171,33 @@ fn subjects_without_acls_are_open_if_the_broker_is_configured_so() {
     assert_eq!(registry.get("/subjects"), json!(["open"]));
     fixture.finish();
 }
+
+#[test]
+fn references_reveal_nothing_of_a_forbidden_subject() {
+    if is_apache_kafka() {
+        return;
+    }
+    let (fixture, registry) = start(
+        "registry-references",
+        "authorization = \"acl\"\nallow-everyone-if-no-acl-found = true\n",
+    );
+    let array_of = |items: Value| json!({ "type": "array", "items": items }).to_string();
+    let referring = |subject: &str| {
+        let reference = json!({ "name": subject, "subject": subject, "version": 1 });
+        json!({ "schema": array_of("Order".into()), "references": [reference] })
+    };
+    registry.register("hidden", &avro(&["confidential"]));
+    registry.register("shared", &referring("hidden"));
+    let fields = json!([{ "name": "confidential", "type": "string" }]);
+    let record = json!({ "type": "record", "name": "Order", "fields": fields });
+    let incompatible = json!({ "schema": array_of(record) });
+    let check = "POST /compatibility/subjects/shared/versions?verbose=true";
+    let has_details = || registry.ok(check, &incompatible).to_string().contains("confidential");
+    assert!(has_details());
+
+    allow(&fixture, "alice", &["read"], &["--topic", "/subjects/hidden"]);
+    eventually("the new ACL", || registry.code("GET /schemas/ids/1", NONE) == 40301);
+    assert_eq!(registry.code("POST /subjects/own/versions", &referring("shared")), 40301);
+    assert!(!has_details());
+    fixture.finish();
+}

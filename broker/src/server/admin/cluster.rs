@@ -5,10 +5,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use inspect::groups::TopicLag;
+use metadata::acl::{Operation, ResourceType};
 use metadata::record::BrokerState;
 use openmetrics::{Labels, Page};
 use runtime::ShardId;
 
+use crate::server::authorizer::Authorizer;
 use crate::server::stats::topics::{self, TopicUsage};
 use crate::server::stats::{keep_highest, lag};
 use crate::shard::Shard;
@@ -18,11 +20,11 @@ use crate::shard::metrics::history::NAME_BYTES_MAX;
 const LAG_WAIT: Duration = Duration::from_millis(1_500);
 
 /// Adds the metrics that are not collected shard by shard.
-pub(super) async fn collect(shard: &Rc<Shard>, page: &mut Page) {
+pub(super) async fn collect(shard: &Rc<Shard>, authorizer: &Authorizer, page: &mut Page) {
     page.add_process(&shard.world).await;
     add_cluster(shard, page).await;
-    add_partitions(shard, page).await;
-    add_groups(shard, page).await;
+    add_partitions(shard, authorizer, page).await;
+    add_groups(shard, authorizer, page).await;
 }
 
 /// Adds what only shard 0 has.
@@ -81,7 +83,7 @@ async fn add_cluster(shard: &Shard, page: &mut Page) {
     page.gauge("corelog_cluster_format_level", "The cluster's format level.", &[], level);
 }
 
-async fn add_partitions(shard: &Rc<Shard>, page: &mut Page) {
+async fn add_partitions(shard: &Rc<Shard>, authorizer: &Authorizer, page: &mut Page) {
     let usage = topics::usage(shard).await;
     let led = usage.replication;
     for (name, help, value) in [
@@ -115,16 +117,19 @@ async fn add_partitions(shard: &Rc<Shard>, page: &mut Page) {
         page.gauge(name, help, &[], value as f64);
     }
     let mut rows = Vec::with_capacity(usage.topics.len());
+    let (image, mut hidden) = (shard.view.image(), 0);
     for row in usage.topics {
-        rows.push(row);
+        match image.topic(row.0).is_none_or(|it| authorizer.can_describe_topic(it)) {
+            true => rows.push(row),
+            false => hidden += 1,
+        }
         shard.world.yield_if_needed().await;
     }
     let weight = |(_, it): &(_, TopicUsage)| {
         it.totals.bytes_in as f64 + it.totals.bytes_out as f64 + it.replica_bytes as f64
     };
     let omitted = keep_highest(shard, &mut rows, shard.config.limits.metrics_topics_max, weight);
-    add_omitted(page, "topic", omitted.await);
-    let image = shard.view.image();
+    add_omitted(page, "topic", hidden + omitted.await);
     for (id, usage) in rows {
         if let Some(topic) = image.topic(id) {
             add_topic(page, &[("topic", &topic.name)], &usage);
@@ -166,14 +171,17 @@ fn add_topic(page: &mut Page, labels: Labels<'_>, usage: &TopicUsage) {
     }
 }
 
-async fn add_groups(shard: &Rc<Shard>, page: &mut Page) {
+async fn add_groups(shard: &Rc<Shard>, authorizer: &Authorizer, page: &mut Page) {
     let groups = lag::groups(shard, LAG_WAIT).await.groups;
     let mut rows: Vec<(Rc<str>, usize, TopicLag)> =
         Vec::with_capacity(groups.iter().map(|group| group.topics.len()).sum());
     let (mut states, mut omitted) = (BTreeMap::new(), 0);
-    for group in groups {
+    let may_describe = |kind, name: &str| authorizer.is_allowed(Operation::Describe, kind, name);
+    for mut group in groups {
+        omitted +=
+            group.topics.extract_if(.., |it| !may_describe(ResourceType::Topic, &it.topic)).count();
         *states.entry((group.kind, group.state)).or_insert(0.0) += 1.0;
-        if group.id.len() > NAME_BYTES_MAX {
+        if group.id.len() > NAME_BYTES_MAX || !may_describe(ResourceType::Group, &group.id) {
             omitted += group.topics.len();
         } else {
             let id = Rc::<str>::from(group.id);

@@ -65,6 +65,9 @@ pub(super) async fn respond(shard: &Rc<Shard>, probe: Probe) -> AdminResponse {
         if probe != Probe::Live && has_lost_controller(shard).await {
             warnings.push("this broker cannot reach a controller".to_owned());
         }
+        if probe == Probe::Healthy {
+            warnings.extend(super::services::add_health(&mut body));
+        }
         if !warnings.is_empty() {
             body["warnings"] = serde_json::json!(warnings);
         }

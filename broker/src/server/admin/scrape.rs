@@ -9,6 +9,7 @@ use openmetrics::{Format, Page};
 use runtime::ShardId;
 
 use super::{cluster, gauges};
+use crate::server::authorizer::Authorizer;
 use crate::server::stats::timed;
 use crate::shard::limits::{self, ShardLimits};
 use crate::shard::{Shard, metrics};
@@ -22,13 +23,18 @@ const COLLECTORS: &[fn(&Shard, &mut Page)] = &[
     crate::server::latency::collect,
     gauges::collect,
     super::otlp::collect,
+    super::services::collect,
     crate::shard::disk::collect,
     crate::tiering::metrics::collect,
     super::device::collect,
 ];
 
-/// Returns the response body in parts.
-pub(in crate::server) async fn run(shard: &Rc<Shard>, format: Format) -> Vec<String> {
+/// Returns the response body in parts, with the topics and groups that the caller may describe.
+pub(in crate::server) async fn run(
+    shard: &Rc<Shard>,
+    format: Format,
+    authorizer: &Authorizer,
+) -> Vec<String> {
     let (mut page, mut usages) = (Page::default(), Vec::new());
     for id in ShardId::all(shard.count()) {
         // A shard stops only during shutdown, and the page is then incomplete.
@@ -39,7 +45,7 @@ pub(in crate::server) async fn run(shard: &Rc<Shard>, format: Format) -> Vec<Str
         usages.extend(usage);
     }
     limits::collect(&usages, &mut page);
-    cluster::collect(shard, &mut page).await;
+    cluster::collect(shard, authorizer, &mut page).await;
     let mut body = Vec::new();
     for chunk in page.into_chunks(format) {
         body.push(chunk);

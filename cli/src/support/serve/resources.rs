@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use broker::config::Limits;
 use runtime::ResourceLimits;
 
+use crate::support::error::CliError;
 use crate::support::size::human_bytes;
 
 /// Upper bound on the default cache size, in bytes.
@@ -48,6 +49,19 @@ pub(crate) fn advice(allowance: &ResourceLimits) -> Option<String> {
 /// usable.
 pub(super) fn caches(allowance: &ResourceLimits) -> u64 {
     (allowance.memory_bytes / 4).min(CACHES_MAX)
+}
+
+/// Returns the memory limit of the services process in bytes, by default a quarter of the memory.
+pub(super) fn services_memory(
+    configured: Option<u64>,
+    allowance: &ResourceLimits,
+) -> Result<u64, CliError> {
+    const MIN: u64 = 128 << 20;
+    match configured {
+        Some(..MIN) => Err(CliError::Usage("services-memory must be at least 128MiB".to_owned())),
+        Some(bytes) => Ok(bytes),
+        None => Ok((allowance.memory_bytes / 4).clamp(2 * MIN, 2 << 30)),
+    }
 }
 
 /// Returns a warning if a cache size of `bytes` is implausibly small or does not fit.

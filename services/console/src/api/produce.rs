@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::response::Response;
 use client::{Header, Producer, ProducerConfig, Receipt, Record};
-use protocol::schema_id::SchemaId;
+use protocol::schema_id::{RecordPart, SchemaId};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -229,20 +229,6 @@ pub(crate) async fn produce_records(request: &Request) -> Result<Response> {
         return Err(Error::invalid(format_args!("send 1 to {MAX_PRODUCED} records")));
     }
     let topic = request.admin.describe_topic(request.path(0)).await?;
-    let mut schemas = [None, None];
-    for (subject, schema) in [key_subject, value_subject].iter().zip(&mut schemas) {
-        let Some(subject) = subject else { continue };
-        let path = format!("/subjects/{}/versions/latest", escape(subject));
-        let id = request.registry(RegistryRequest::Get(path)).await?["id"].as_i64();
-        let id = id.and_then(|id| i32::try_from(id).ok()).unwrap_or(0);
-        *schema = Some((id, request.schema(subject, SchemaId::Number(id)).await?));
-    }
-    let encode = |data: Option<Data>, part: usize| -> Result<_> {
-        let bytes = data.map(Data::into_bytes).transpose()?;
-        let (Some((id, schema)), Some(bytes)) = (&schemas[part], &bytes) else { return Ok(bytes) };
-        let encoded = schema.encode(*id, &String::from_utf8_lossy(bytes), None);
-        encoded.map(Some).map_err(Error::invalid)
-    };
     let mut outgoing = Vec::new();
     for record in records {
         let partition = record.partition.filter(|_| !repartition);
@@ -260,12 +246,50 @@ pub(crate) async fn produce_records(request: &Request) -> Result<Response> {
             topic: topic.name().to_owned(),
             partition,
             timestamp_ms,
-            key: encode(record.key, 0)?,
-            value: encode(record.value, 1)?,
+            key: record.key.map(Data::into_bytes).transpose()?,
+            value: record.value.map(Data::into_bytes).transpose()?,
             headers: headers.collect::<Result<_>>()?,
         }));
     }
+    for (part, subject) in [(RecordPart::Key, key_subject), (RecordPart::Value, value_subject)] {
+        if let Some(subject) = subject {
+            outgoing = encode(request, outgoing, part, &subject).await?;
+        }
+    }
     write(request, outgoing, false).await
+}
+
+/// Replaces the JSON in `part` of each record by its encoding with the latest schema of `subject`.
+async fn encode(
+    request: &Request,
+    mut records: Vec<Result<Outgoing>>,
+    part: RecordPart,
+    subject: &str,
+) -> Result<Vec<Result<Outgoing>>> {
+    let _permit = request.reader_permit().await?;
+    let path = format!("/subjects/{}/versions/latest", escape(subject));
+    let id = request.registry(RegistryRequest::Get(path)).await?["id"].as_i64();
+    let id = id.and_then(|id| i32::try_from(id).ok()).unwrap_or(0);
+    let (schema, _) = request.fetch_schema(subject, SchemaId::Number(id)).await?;
+    let check_cancellation = request.cancellation_check();
+    let work = move || {
+        let mut bytes = 0;
+        for record in records.iter_mut().flatten() {
+            check_cancellation()?;
+            let field = if part == RecordPart::Key { &mut record.key } else { &mut record.value };
+            if let Some(data) = field {
+                let encoded = schema.encode(id, &String::from_utf8_lossy(data), None);
+                *data = encoded.map_err(Error::invalid)?;
+            }
+            // Defaults can make a record much larger than its JSON.
+            bytes += record.size();
+            if bytes > MAX_COPIED_BYTES {
+                return Err(Error::new(413, "the encoded records exceed 64 MiB; send fewer"));
+            }
+        }
+        Ok(records)
+    };
+    request.blocking(work).await?
 }
 
 #[derive(Deserialize, ToSchema)]

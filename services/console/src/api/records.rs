@@ -60,10 +60,9 @@ pub(crate) async fn list_records(request: &Request) -> Result<Response> {
         return Err(Error::invalid(format_args!("limit must be 1 to {MAX_PAGE_RECORDS}")));
     }
     let mut reader = selection.open(request).await?;
-    (reader.is_scan, reader.decodes) = (!filter.is_empty(), true);
+    (reader.is_scan, reader.decodes, reader.filter) = (!filter.is_empty(), true, filter);
     let mut ranges = selection.ranges(&reader).await?;
-    let records =
-        scan::page(&reader, &mut ranges, &filter, (selection.is_backward(), limit)).await?;
+    let records = scan::page(&reader, &mut ranges, (selection.is_backward(), limit)).await?;
     request.audit_read("read", request.path(0));
     let partitions = selection.partitions(&reader)?;
     let hidden = partitions.iter().filter_map(|it| reader.bounds.get(it));
@@ -136,9 +135,9 @@ struct RecordCount {
 pub(crate) async fn count_records(request: &Request) -> Result<Response> {
     let (selection, filter) = (Selection::parse(request), Filter::parse(request)?);
     let (mut reader, mut count) = (selection.open(request).await?, 0);
-    reader.decodes = !filter.is_empty();
+    (reader.decodes, reader.filter) = (!filter.is_empty(), filter);
     let mut visit = |entry: &Entry<'_>| {
-        count += u64::from(entry.marker.is_none() && filter.matches(entry));
+        count += u64::from(entry.marker.is_none());
         ControlFlow::Continue(())
     };
     let ranges = scan_forward(&mut reader, &selection, &mut visit).await?;
@@ -155,10 +154,10 @@ pub(crate) async fn export_records(request: &Request) -> Result<Response> {
     let (selection, filter) = (Selection::parse(request), Filter::parse(request)?);
     let (topic, mut lines) = (request.path(0), String::new());
     let mut reader = selection.open(request).await?;
-    reader.decodes = !filter.is_empty();
+    (reader.decodes, reader.filter) = (!filter.is_empty(), filter);
     let mut too_large = None;
     let mut visit = |entry: &Entry<'_>| {
-        if entry.marker.is_none() && filter.matches(entry) {
+        if entry.marker.is_none() {
             if let Err(error) = entry.check_size() {
                 too_large = Some(error);
                 return ControlFlow::Break(());
@@ -168,7 +167,8 @@ pub(crate) async fn export_records(request: &Request) -> Result<Response> {
         if lines.len() < EXPORT_BYTES { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     };
     let ranges = scan_forward(&mut reader, &selection, &mut visit).await?;
-    if let Some(error) = too_large {
+    // A download has no place for a warning.
+    if let Some(error) = too_large.or(reader.incomplete.get().map(|it| Error::new(422, it))) {
         return Err(error);
     }
     request.audit_read("export", topic);

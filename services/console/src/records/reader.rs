@@ -1,10 +1,11 @@
 //! Reads a range of offsets of one partition, with the transaction state of each record.
 
 use std::borrow::Cow;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use client::{Admin, BatchFetch, Isolation, OffsetQuery, TopicView};
@@ -14,17 +15,22 @@ use protocol::batch::records::{Record, Records};
 use protocol::batch::{CheckedBatch, RawBatch};
 use protocol::schema_id::{RecordPart, SchemaId};
 use runtime::Nanos;
-use service_schemas::SchemaType;
-use tokio::sync::SemaphorePermit;
+use service_http::KeyedPermit;
+use service_schemas::{Schema, SchemaType};
 
 use super::cursor::OffsetRange;
+use super::filter::Filter;
 use crate::error::{Error, Result};
-use crate::registry::SchemaLookup;
+use crate::registry::{MAX_CACHED_BYTES, SchemaLookup};
 use crate::request::Request;
 
 const MAX_DECOMPRESSED_BYTES: usize = 128 << 20;
-/// Registry requests in one API request. Binary data can resemble a new schema id in every record.
-const MAX_LOOKUPS: usize = 16;
+/// Larger batches and costlier records are processed on another thread, because all requests share
+/// this one.
+const INLINE_DECOMPRESSED_BYTES: usize = 4 << 20;
+const INLINE_STEPS: usize = 50_000;
+/// Failed lookups in one API request. Binary data can resemble a new schema id in every record.
+const MAX_FAILED_LOOKUPS: usize = 16;
 /// The time for the records of one batch if the budget has less left. A small compressed batch can
 /// have millions of records that are slow to decode or match.
 const BATCH_TIME: Duration = Duration::from_secs(1);
@@ -52,11 +58,13 @@ pub(crate) struct Entry<'a> {
     /// `committed`, `aborted`, `open` or `unknown`, if the record is part of a transaction.
     pub(crate) transaction: Option<&'static str>,
     pub(crate) marker: Option<ControlMarker>,
-    schemas: &'a Schemas,
+    /// The decoded key and value, if they have a schema id and the reader decodes.
+    pub(crate) key: Option<Decoded>,
+    pub(crate) value: Option<Decoded>,
 }
 
 /// The schemas of one request, by whether they are for keys, and by id.
-type Schemas = BTreeMap<(bool, SchemaId), SchemaLookup>;
+type Schemas = BTreeMap<(bool, SchemaId), Result<Arc<Schema>>>;
 
 /// A key or value that starts with a schema id.
 pub(crate) struct Decoded {
@@ -82,27 +90,6 @@ impl Entry<'_> {
              {MAX_WHOLE_HEADERS} headers; read it with corelog consume"
         );
         Err(Error::new(413, message))
-    }
-
-    pub(crate) fn decoded_key(&self) -> Option<Decoded> {
-        self.decode(RecordPart::Key)
-    }
-
-    pub(crate) fn decoded_value(&self) -> Option<Decoded> {
-        self.decode(RecordPart::Value)
-    }
-
-    fn decode(&self, part: RecordPart) -> Option<Decoded> {
-        let (id, [indexes, body]) = split(&self.record, part).filter(|_| self.marker.is_none())?;
-        Some(match self.schemas.get(&(part == RecordPart::Key, id))? {
-            Ok(schema) => {
-                let joined = (!indexes.is_empty()).then(|| [indexes, body].concat());
-                let json = schema.decode(joined.as_deref().unwrap_or(body));
-                let json = json.map_err(|error| error.to_string());
-                Decoded { id, schema_type: Some(schema.schema_type()), json }
-            }
-            Err(error) => Decoded { id, schema_type: None, json: Err(error.0.to_string()) },
-        })
     }
 }
 
@@ -138,24 +125,26 @@ pub(crate) struct Reader<'a> {
     pub(crate) is_scan: bool,
     /// Whether schemas are fetched from the registry.
     pub(crate) decodes: bool,
+    /// Only the entries that match are visited.
+    pub(crate) filter: Filter,
     /// The size of the visited batches, decompressed.
     pub(crate) scanned_bytes: Cell<u64>,
     pub(crate) scanned_records: Cell<u64>,
     /// The first offset of each open transaction, by partition and producer id.
     open: BTreeMap<(i32, i64), i64>,
     schemas: RefCell<Schemas>,
-    lookups: Cell<usize>,
-    _permit: SemaphorePermit<'a>,
+    /// Why the filter may have missed a record, if it had to check one without decoding it.
+    pub(crate) incomplete: OnceCell<String>,
+    /// The memory of the value schemas and of the key schemas.
+    schema_bytes: [Cell<usize>; 2],
+    failed_lookups: Cell<usize>,
+    _permit: KeyedPermit,
 }
 
 impl<'a> Reader<'a> {
     /// Looks up the partitions and offsets of `topic`. `shows_all` selects `read_uncommitted`.
     pub(crate) async fn open(request: &'a Request, topic: &str, shows_all: bool) -> Result<Self> {
-        let (admin, console) = (Admin::new(&request.identity.data), &request.console);
-        let permit = console.world.timeout(Duration::from_secs(10), console.readers.acquire());
-        let Ok(Ok(permit)) = permit.await else {
-            return Err(Error::new(429, "too many requests are reading records; try again"));
-        };
+        let (admin, permit) = (Admin::new(&request.identity.data), request.reader_permit().await?);
         let view = admin.describe_topic(topic).await?;
         let mut open = BTreeMap::new();
         let bounds = bounds(&admin, &view).await;
@@ -172,11 +161,14 @@ impl<'a> Reader<'a> {
             shows_all,
             is_scan: false,
             decodes: false,
+            filter: Filter::default(),
             scanned_bytes: Cell::new(0),
             scanned_records: Cell::new(0),
             open,
             schemas: RefCell::default(),
-            lookups: Cell::new(0),
+            incomplete: OnceCell::new(),
+            schema_bytes: Default::default(),
+            failed_lookups: Cell::new(0),
             _permit: permit,
         })
     }
@@ -274,37 +266,27 @@ impl<'a> Reader<'a> {
         let partition = range.partition;
         let plain = match batch.compression() {
             Compression::None => Cow::Borrowed(batch.record_bytes()),
-            codec => {
-                let plain = decompress(codec, batch.record_bytes(), MAX_DECOMPRESSED_BYTES);
-                let plain = plain.map_err(|error| damaged(partition, &error))?;
+            _ => {
+                let plain = self.decompress(batch, partition).await?;
                 let growth = plain.len().saturating_sub(batch.record_bytes().len());
                 self.scanned_bytes.update(|sum| sum + growth as u64);
                 Cow::Owned(plain)
             }
         };
-        let records = || Records::new(batch.header(), &plain);
-        if self.decodes && !batch.is_control() {
-            for record in records().map_while(Result::ok) {
-                for part in [RecordPart::Key, RecordPart::Value] {
-                    if let Some((id, _)) = split(&record, part)
-                        && !self.schemas.borrow().contains_key(&(part == RecordPart::Key, id))
-                    {
-                        self.look_up(part, id).await;
-                    }
-                }
-            }
-        }
-        let schemas = self.schemas.borrow();
-        for record in records() {
+        let (world, check_cancellation) =
+            (&self.request.console.world, self.request.cancellation_check());
+        for record in Records::new(batch.header(), &plain) {
+            world.yield_if_needed().await;
+            check_cancellation()?;
             let record = record.map_err(|error| damaged(partition, &error))?;
             let offset = record.offset;
             if (range.start..range.end).contains(&offset) {
                 self.scanned_records.update(|sum| sum + 1);
                 let marker = batch.is_control().then(|| ControlMarker::of(&record)).flatten();
-                let schemas = &*schemas;
-                if visit(&Entry { partition, record, batch, transaction, marker, schemas })
-                    .is_break()
-                    || self.request.console.world.now() >= deadline
+                let (key, value) = (None, None);
+                let mut entry = Entry { partition, record, batch, transaction, marker, key, value };
+                if self.decode_and_match(&mut entry).await? && visit(&entry).is_break()
+                    || world.now() >= deadline
                 {
                     return Ok(Some(offset + 1));
                 }
@@ -313,19 +295,94 @@ impl<'a> Reader<'a> {
         Ok(None)
     }
 
-    async fn look_up(&self, part: RecordPart, id: SchemaId) {
+    async fn decompress(&self, batch: &CheckedBatch<'_>, partition: i32) -> Result<Vec<u8>> {
+        let (codec, bytes) = (batch.compression(), batch.record_bytes());
+        if let Ok(plain) = decompress(codec, bytes, INLINE_DECOMPRESSED_BYTES) {
+            return Ok(plain);
+        }
+        let bytes = bytes.to_vec();
+        let plain =
+            self.request.blocking(move || decompress(codec, &bytes, MAX_DECOMPRESSED_BYTES));
+        plain.await?.map_err(|error| damaged(partition, &error))
+    }
+
+    /// Whether the filter selects `entry`. Its value is decoded only if its key and headers match.
+    async fn decode_and_match(&self, entry: &mut Entry<'_>) -> Result<bool> {
+        if entry.batch.is_control() {
+            return Ok(self.filter.is_empty());
+        }
+        entry.key = self.decode(&entry.record, RecordPart::Key).await;
+        if !self.filter.matches_key_and_header(entry) {
+            return Ok(false);
+        }
+        entry.value = self.decode(&entry.record, RecordPart::Value).await;
+        self.filter.matches_contents(entry)
+    }
+
+    async fn decode(&self, record: &Record<'_>, part: RecordPart) -> Option<Decoded> {
+        let (id, pieces) = self.decodes.then(|| split(record, part))??;
+        let schema = match self.look_up(part, id).await? {
+            Ok(schema) => schema,
+            Err(error) => {
+                if matches!(error.status(), 422 | 500..) {
+                    self.note_undecoded(part, &error.0);
+                }
+                return Some(Decoded { id, schema_type: None, json: Err(error.0.to_string()) });
+            }
+        };
+        let schema_type = Some(schema.schema_type());
+        let body = if let [[], body] = pieces { Cow::from(body) } else { pieces.concat().into() };
+        let json = match schema.decode_within(&body, INLINE_STEPS) {
+            Err(service_schemas::Error::LimitExceeded { limit: INLINE_STEPS, .. }) => {
+                let body = body.into_owned();
+                self.request.blocking(move || schema.decode(&body)).await.ok()?
+            }
+            json => json,
+        };
+        match &json {
+            Ok(_) | Err(service_schemas::Error::InvalidData { .. }) => {}
+            Err(error) => self.note_undecoded(part, error),
+        }
+        Some(Decoded { id, schema_type, json: json.map_err(|error| error.to_string()) })
+    }
+
+    /// Warns once if the filter needs a `part` that may be valid but was not decoded.
+    fn note_undecoded(&self, part: RecordPart, cause: &dyn std::fmt::Display) {
+        if self.filter.reads(part) && self.incomplete.get().is_none() {
+            let warning =
+                format!("Matches may be missing, because a {part} was not decoded: {cause}");
+            self.request.warn(self.incomplete.get_or_init(|| warning).clone());
+        }
+    }
+
+    /// Returns `None` if the request has had too many failed lookups.
+    async fn look_up(&self, part: RecordPart, id: SchemaId) -> Option<Result<Arc<Schema>>> {
+        let key = (part == RecordPart::Key, id);
+        if let Some(schema) = self.schemas.borrow().get(&key) {
+            return Some(schema.clone());
+        }
         let subject = format!("{}-{part}", self.topic.name());
-        let lookup = match self.request.cached_schema(&subject, id) {
+        let SchemaLookup { schema, bytes } = match self.request.cached_schema(&subject, id) {
             Some(lookup) => lookup,
-            None if self.lookups.get() >= MAX_LOOKUPS => return,
+            None if self.failed_lookups.get() >= MAX_FAILED_LOOKUPS => return None,
             None => {
-                let lookup = self.request.schema(&subject, id).await;
-                let is_down = lookup.as_ref().is_err_and(|error| error.status() >= 500);
-                self.lookups.update(|count| count + if is_down { MAX_LOOKUPS } else { 1 });
+                let lookup = self.request.look_up_schema(&subject, id).await;
+                if let Err(error) = &lookup.schema {
+                    let cost = if error.status() >= 500 { MAX_FAILED_LOOKUPS } else { 1 };
+                    self.failed_lookups.update(|count| count + cost);
+                }
                 lookup
             }
         };
-        self.schemas.borrow_mut().insert((part == RecordPart::Key, id), lookup);
+        let held = &self.schema_bytes[usize::from(key.0)];
+        if held.get() + bytes > MAX_CACHED_BYTES / 2 {
+            // Otherwise large key and value schemas would evict each other for every record.
+            self.schemas.borrow_mut().retain(|(is_key, _), _| *is_key != key.0);
+            held.set(0);
+        }
+        held.update(|sum| sum + bytes);
+        self.schemas.borrow_mut().insert(key, schema.clone());
+        Some(schema)
     }
 
     /// Waits until the console's scan rate allows the `bytes` that were just fetched.

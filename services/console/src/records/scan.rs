@@ -8,7 +8,6 @@ use client::OffsetQuery;
 use utoipa::IntoParams;
 
 use super::cursor::{self, MAX_PARTITIONS, OffsetRange};
-use super::filter::Filter;
 use super::reader::{Entry, Reader, ScanBudget};
 use super::view::RecordRow;
 use crate::error::{Error, Result};
@@ -134,7 +133,6 @@ impl Selection {
 pub(crate) async fn page(
     reader: &Reader<'_>,
     ranges: &mut Vec<OffsetRange>,
-    filter: &Filter,
     (is_backward, limit): (bool, usize),
 ) -> Result<Vec<RecordRow>> {
     let (time, bytes) =
@@ -149,11 +147,11 @@ pub(crate) async fn page(
         budget.deadline = budget.deadline.min(total.deadline);
         let (range, mut found) = (&mut ranges[visited], Vec::new());
         let result = match is_backward {
-            true => backward(reader, range, filter, (budget, limit), &mut found).await,
-            false => forward(reader, range, filter, (budget, limit), &mut found).await,
+            true => backward(reader, range, (budget, limit), &mut found).await,
+            false => forward(reader, range, (budget, limit), &mut found).await,
         };
         if let Err(error) = result {
-            if matches!(error.status(), 401 | 403) {
+            if matches!(error.status(), 401 | 403 | 408 | 422) {
                 return Err(error);
             }
             reader.request.warn(format!("Partition {} was skipped: {}", range.partition, error.0));
@@ -180,14 +178,11 @@ pub(crate) async fn page(
 async fn forward(
     reader: &Reader<'_>,
     range: &mut OffsetRange,
-    filter: &Filter,
     (budget, limit): (ScanBudget, usize),
     found: &mut Vec<RecordRow>,
 ) -> Result<()> {
     let mut visit = |entry: &Entry<'_>| {
-        if filter.matches(entry) {
-            found.push(RecordRow::preview(entry));
-        }
+        found.push(RecordRow::preview(entry));
         if found.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     };
     range.start = reader.read(*range, budget, &mut visit).await?;
@@ -199,7 +194,6 @@ async fn forward(
 async fn backward(
     reader: &Reader<'_>,
     range: &mut OffsetRange,
-    filter: &Filter,
     (budget, limit): (ScanBudget, usize),
     found: &mut Vec<RecordRow>,
 ) -> Result<()> {
@@ -210,10 +204,8 @@ async fn backward(
         let (wanted, before) = (limit - found.len(), reader.scanned_bytes.get());
         let (mut newest, mut has_dropped) = (VecDeque::new(), false);
         let mut visit = |entry: &Entry<'_>| {
-            if filter.matches(entry) {
-                newest.push_back(RecordRow::preview(entry));
-                has_dropped |= newest.len() > wanted && newest.pop_front().is_some();
-            }
+            newest.push_back(RecordRow::preview(entry));
+            has_dropped |= newest.len() > wanted && newest.pop_front().is_some();
             ControlFlow::Continue(())
         };
         // A window counts only if it is read to its end. The first one is small and always is.

@@ -85,19 +85,19 @@ struct Piece {
 }
 
 impl Payload {
-    fn new(bytes: &[u8], decoded: Option<Decoded>, piece: Piece) -> Self {
+    fn new(bytes: &[u8], decoded: Option<&Decoded>, piece: Piece) -> Self {
         let Piece { view, start, length } = piece;
         let schema_id = decoded.as_ref().map(|it| match it.id {
             SchemaId::Number(id) => id.to_string(),
             SchemaId::Guid(guid) => hex(&guid),
         });
         let schema_type = decoded.as_ref().and_then(|it| it.schema_type);
-        let decoded = decoded.map(|it| it.json);
-        let decode_error = decoded.as_ref().and_then(|it| it.as_ref().err().cloned());
+        let decoded = decoded.map(|it| it.json.as_deref());
+        let decode_error = decoded.and_then(|it| it.err().cloned());
         let decoded = decoded.and_then(Result::ok);
         let decoded = decoded.filter(|_| matches!(view, View::Compact | View::Indented));
         let stored = || str::from_utf8(bytes).ok().filter(|_| decode_error.is_none());
-        let text = decoded.as_deref().or_else(stored).filter(|_| view != View::Hex);
+        let text = decoded.or_else(stored).filter(|_| view != View::Hex);
         let size = bytes.len();
         let Some(text) = text else {
             let (start, end) = (start.min(size), start.saturating_add(length / 2).min(size));
@@ -153,8 +153,8 @@ impl RecordRow {
             offset: Int64(record.offset),
             timestamp: Int64(record.timestamp),
             is_log_append_time: batch.is_log_append_time(),
-            key: key.map(|key| Payload::new(key, entry.decoded_key(), Piece { start: 0, ..piece })),
-            value: value.map(|value| Payload::new(value, entry.decoded_value(), piece)),
+            key: key.map(|key| Payload::new(key, entry.key.as_ref(), Piece { start: 0, ..piece })),
+            value: value.map(|value| Payload::new(value, entry.value.as_ref(), piece)),
             headers: headers.collect(),
             header_count: record.headers.len(),
             codec: batch.compression().name(),

@@ -268,7 +268,7 @@ impl Request {
             let serialize = move |store: &Store| {
                 parse_stored(store, &schema)?.serialized().map_err(invalid_schema)
             };
-            serialized = self.registry.compute(serialize).await?;
+            serialized = self.registry.compute(Some(&self.permissions), serialize).await?;
             response.schema = &serialized;
         }
         match form {

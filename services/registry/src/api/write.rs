@@ -26,14 +26,19 @@ impl Request {
         let (submission, deleted) =
             (self.submission(Operation::Read, subject)?, self.flag("deleted"));
         self.synced().await?;
-        self.registry.compute(move |store| submission.lookup(store, deleted)).await
+        self.registry
+            .compute(Some(&self.permissions), move |store| submission.lookup(store, deleted))
+            .await
     }
 
     pub(super) async fn check(&self, subject: &str, version: Option<&str>) -> Result<Value> {
         let submission = self.submission(Operation::Read, subject)?;
         let version = version.map(parse_version).transpose()?;
         self.synced().await?;
-        let messages = self.registry.compute(move |store| submission.check(store, version)).await?;
+        let messages = self
+            .registry
+            .compute(Some(&self.permissions), move |store| submission.check(store, version))
+            .await?;
         let mut response = json!({ "is_compatible": messages.is_empty() });
         if self.flag("verbose") {
             response["messages"] = messages.into();
@@ -54,7 +59,8 @@ impl Request {
             self.permissions.require(Operation::Read, &subject::resource(&target))?;
         }
         let deadline = Instant::now() + REQUEST_TIMEOUT;
-        Ok(Submission { subject, request, normalize: self.flag("normalize"), deadline })
+        let (normalize, permissions) = (self.flag("normalize"), self.permissions.clone());
+        Ok(Submission { subject, request, normalize, permissions, deadline })
     }
 
     pub(super) async fn delete_subject(&self, subject: &str) -> Result<Value> {

@@ -15,25 +15,7 @@ pub(super) async fn metrics(
     authorizer: &Authorizer,
     _query: MetricsQuery,
 ) -> Result<MetricsReport, CommandError> {
-    let page = scrape::run(&request.shard, Format::Text).await.concat();
-    if !authorizer.is_enabled() {
-        return Ok(MetricsReport { text: page });
-    }
-    let mut text = String::with_capacity(page.len());
-    for line in page.split_inclusive('\n') {
-        let may_describe = |label, resource| {
-            // An escaped name would not match its ACLs, so it is omitted.
-            line.split(label).skip(1).filter_map(|rest| rest.split('"').next()).all(|name| {
-                !name.contains('\\') && authorizer.is_allowed(Operation::Describe, resource, name)
-            })
-        };
-        if may_describe("topic=\"", ResourceType::Topic)
-            && may_describe("group=\"", ResourceType::Group)
-        {
-            text.push_str(line);
-        }
-        request.shard.world.yield_if_needed().await;
-    }
+    let text = scrape::run(&request.shard, Format::Text, authorizer).await.concat();
     Ok(MetricsReport { text })
 }
 
