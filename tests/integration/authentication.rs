@@ -167,7 +167,7 @@ fn parallel_guesses_are_rate_limited() {
     let started_at = Instant::now();
     let guesses: Vec<_> = (0..60).map(|_| std::thread::spawn(gets_result)).collect();
     let results: u64 = guesses.into_iter().map(|it| u64::from(it.join().unwrap())).sum();
-    assert!((1..=22 + 2 * started_at.elapsed().as_secs()).contains(&results), "{results}");
+    assert!((1..=32 + 2 * started_at.elapsed().as_secs()).contains(&results), "{results}");
     connect_as_alice(port).ping().unwrap();
     fixture.finish();
 }

@@ -185,7 +185,7 @@ impl SaslResponse {
 enum ExchangeError {
     /// The error code and the message for the client.
     Rejected(ErrorCode, &'static str),
-    /// The connection is closed without a result, so a client with the correct password retries.
+    /// The connection is closed without a result, which most clients treat as retriable.
     Throttled,
 }
 
@@ -417,8 +417,7 @@ pub(crate) async fn authenticate_basic(
     }
 }
 
-/// Applies the user's limit on wrong passwords. Returns false, after the delay of a failure, if
-/// `outcome` must be withheld from the client.
+/// Waits for the user's limit on wrong passwords. Returns false if `outcome` must be withheld.
 async fn admit(shard: &Rc<Shard>, peer: SocketAddr, outcome: &Outcome, began: Nanos) -> bool {
     let (user, is_correct) = match outcome {
         Outcome::Done(Authenticated { user, credential: Some(_), .. }, _) => (user, true),
@@ -433,12 +432,15 @@ async fn admit(shard: &Rc<Shard>, peer: SocketAddr, outcome: &Outcome, began: Na
     let admitted = shard.on(ShardId(0), move |first: Rc<Shard>| {
         ready(first.network.auth_throttle.admit(&attempt, first.world.now()))
     });
-    let is_admitted = admitted.await.unwrap_or(false);
-    if !is_admitted {
+    let Ok(Some(wait)) = admitted.await else {
         audit::authentication_failed(shard, peer, user, THROTTLED);
         delay_failure(shard, (peer.ip(), user), began).await;
+        return false;
+    };
+    if !wait.is_zero() {
+        shard.world.sleep_until(began + wait).await;
     }
-    is_admitted
+    true
 }
 
 /// Records a failed authentication and waits out its delay. The delay is measured from `began`,

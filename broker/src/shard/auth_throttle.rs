@@ -30,6 +30,8 @@ const PASSWORDS_AT_ONCE: u64 = 2;
 /// The rate limit allows one wrong password per interval, after a burst.
 const GUESS_INTERVAL: Duration = Duration::from_secs(1);
 const GUESS_BURST: u32 = 10;
+/// Larger, because misconfigured clients can share an address with the user's working ones.
+const TRUSTED_GUESS_BURST: u32 = 30;
 /// An address with fewer recent failures shares its limit only with other such addresses.
 const FEW_FAILURES: u32 = 3;
 
@@ -54,13 +56,17 @@ struct TrustedAddress {
 struct GuessBucket(Nanos);
 
 impl GuessBucket {
-    fn admit(&mut self, is_correct: bool, now: Nanos) -> bool {
+    /// Returns the wait for the next token, or `None` if it is too long. A wrong password takes it.
+    fn admit(&mut self, burst: u32, is_correct: bool, now: Nanos) -> Option<Duration> {
         let full_at = self.0.max(now) + GUESS_INTERVAL;
-        let has_token = full_at <= now + GUESS_BURST * GUESS_INTERVAL;
-        if has_token && !is_correct {
+        let wait = full_at.since(now).saturating_sub(burst * GUESS_INTERVAL);
+        if wait > DELAY_MAX {
+            return None;
+        }
+        if !is_correct {
             self.0 = full_at;
         }
-        has_token
+        Some(wait)
     }
 }
 
@@ -87,27 +93,27 @@ impl AuthThrottle {
         }
     }
 
-    /// Applies the rate limit to a checked password. If this returns false, the client must not
-    /// learn whether the password was correct.
-    pub(crate) fn admit(&self, attempt: &PasswordAttempt, now: Nanos) -> bool {
+    /// Applies the rate limit to a checked password. Returns how long to delay the result, or
+    /// `None` if the client must not get one.
+    pub(crate) fn admit(&self, attempt: &PasswordAttempt, now: Nanos) -> Option<Duration> {
         let &PasswordAttempt { ip, ref user, ref salts, is_correct } = attempt;
         let (mut trusted, key) = (self.trusted.borrow_mut(), key(ip, user));
-        let is_admitted = match trusted.get_mut(&key).filter(|(_, it)| it.salts == *salts) {
-            Some((_, address)) => address.bucket.admit(is_correct, now),
+        let wait = match trusted.get_mut(&key).filter(|(_, it)| it.salts == *salts) {
+            Some((_, address)) => address.bucket.admit(TRUSTED_GUESS_BURST, is_correct, now),
             None => {
                 let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(user) as u16;
                 let has_failed =
                     self.current_delay(ip, user, now) >= Some(delay_after(FEW_FAILURES));
                 let mut untrusted = self.untrusted.borrow_mut();
-                untrusted.entry((hash, has_failed)).or_default().admit(is_correct, now)
+                untrusted.entry((hash, has_failed)).or_default().admit(GUESS_BURST, is_correct, now)
             }
         };
-        if is_admitted && is_correct {
+        if wait.is_some() && is_correct {
             evict_for(&mut trusted, &key);
             let (last, address) = trusted.entry(key).or_default();
             (*last, address.salts) = (now, salts.clone());
         }
-        is_admitted
+        wait
     }
 
     /// Records a failed authentication of `user` from `ip` and returns how long to delay the
@@ -167,7 +173,8 @@ mod tests {
             let now = Nanos::default() + Duration::from_secs(second);
             // The password changes at second 100.
             let (user, salts) = ("alice".to_owned(), vec![u8::from(second >= 100)]);
-            let is_admitted = throttle.admit(&PasswordAttempt { ip, user, salts, is_correct }, now);
+            let is_admitted =
+                throttle.admit(&PasswordAttempt { ip, user, salts, is_correct }, now).is_some();
             if !(is_admitted && is_correct) {
                 throttle.failed(ip, "alice", now);
             }
@@ -175,12 +182,19 @@ mod tests {
         };
         let guesses = |host, second| (0..60).filter(|_| attempt(host, false, second)).count();
         assert!(attempt(1, true, 0));
-        assert_eq!([guesses(2, 0), guesses(3, 0), guesses(2, 5), guesses(3, 5)], [13, 3, 5, 0]);
+        assert_eq!([guesses(2, 0), guesses(3, 0), guesses(2, 5), guesses(3, 5)], [18, 3, 5, 0]);
         assert!(!attempt(2, true, 5), "a correct guess gets no result either");
         assert!((0..100).all(|_| attempt(1, true, 5)), "the user's usual address");
         assert!(attempt(4, false, 5) && attempt(4, true, 5), "a typing error at a new address");
-        assert_eq!(guesses(1, 5), 10);
-        assert_eq!((1..200).map(|host| guesses(host, 100)).sum::<usize>(), 20);
+        assert_eq!(guesses(1, 5), 35);
+        assert_eq!((1..200).map(|host| guesses(host, 100)).sum::<usize>(), 30);
+    }
+
+    #[test]
+    fn results_are_delayed_before_they_are_withheld() {
+        let mut bucket = GuessBucket::default();
+        let waits = std::iter::from_fn(|| bucket.admit(2, false, Nanos::default())).take(10);
+        assert_eq!(waits.map(|it| it.as_secs()).collect::<Vec<_>>(), [0, 0, 1, 2, 3, 4, 5]);
     }
 
     #[test]
