@@ -132,7 +132,8 @@ impl Outgoing {
     }
 
     /// The original of a DLQ record. The broker appends its headers after the original ones.
-    fn redrive(entry: &Entry<'_>) -> Result<Self> {
+    /// Also returns the offset that the headers name.
+    fn redrive(entry: &Entry<'_>) -> Result<(Self, Option<i64>)> {
         let field = |name: &str| {
             let name = format!("{DLQ_HEADER_PREFIX}{name}");
             let header = entry.record.headers.iter().filter(|it| it.key == name.as_bytes()).last();
@@ -145,7 +146,34 @@ impl Outgoing {
         }
         record.partition = field("partition").and_then(|it| it.parse().ok());
         record.headers.retain(|header| !header.0.starts_with(DLQ_HEADER_PREFIX.as_bytes()));
-        Ok(record)
+        Ok((record, field("offset").and_then(|it| it.parse().ok())))
+    }
+
+    /// Checks that the destination holds this record at `offset`. Any producer of the dead-letter
+    /// queue can set the headers, and could otherwise write to any topic of the operator.
+    async fn check_original(&self, request: &Request, offset: Option<i64>) -> Result<()> {
+        let (partition, offset) =
+            self.partition.zip(offset).ok_or_else(|| Error::invalid("not a dead letter"))?;
+        let is_same = |entry: &Entry<'_>| {
+            let headers = entry.record.headers.iter().map(|it| (it.key, it.value));
+            let headers = headers.filter(|it| !it.0.starts_with(DLQ_HEADER_PREFIX.as_bytes()));
+            entry.transaction.is_none_or(|state| state == "committed")
+                && (entry.record.key, entry.record.value)
+                    == (self.key.as_deref(), self.value.as_deref())
+                && headers.eq(self.headers.iter().map(|(key, value)| (&key[..], value.as_deref())))
+        };
+        let reader = Reader::open(request, &self.topic, true).await;
+        let found = async { reader?.one(partition, offset, &is_same).await }.await;
+        let problem = match found {
+            Ok(true) => return Ok(()),
+            Ok(false) => "differs from it or is not committed".to_owned(),
+            Err(error) => format!("cannot be read ({})", error.0.message),
+        };
+        Err(Error::invalid(format_args!(
+            "the record that the dead letter names, offset {offset} of {}:{partition}, {problem}; \
+             if you trust the dead letter, copy it instead",
+            self.topic
+        )))
     }
 
     fn size(&self) -> usize {
@@ -318,11 +346,13 @@ pub(crate) async fn copy_records(request: &Request) -> Result<Response> {
     let body: CopyRecords = request.body()?;
     let to = body.to.as_deref().ok_or_else(|| Error::invalid("set to, the destination topic"))?;
     request.admin.describe_topic(to).await?;
-    copy(request, &body, &|entry| Outgoing::copy(entry, to)).await
+    let records = read(request, &body, &|entry| Ok((Outgoing::copy(entry, to)?, ()))).await?;
+    write(request, records.into_iter().map(|it| Ok(it?.0)).collect(), body.dry_run).await
 }
 
 /// Writes dead letters to their original topic and partition again, without the `__dlq.` headers.
-/// Every group of that topic gets the records again. A dead letter without a value is skipped.
+/// Every group of that topic gets the records again. A dead letter without a value is skipped, and
+/// so is one whose original record cannot be read or differs from it.
 #[utoipa::path(post, path = "/topics/{topic}/redrive", request_body = CopyRecords,
     responses((status = 200, body = Written)))]
 pub(crate) async fn redrive_records(request: &Request) -> Result<Response> {
@@ -330,14 +360,21 @@ pub(crate) async fn redrive_records(request: &Request) -> Result<Response> {
     if body.to.is_some() {
         return Err(Error::invalid("omit to; each dead letter names its destination"));
     }
-    copy(request, &body, &Outgoing::redrive).await
+    let mut records = Vec::new();
+    for record in read(request, &body, &Outgoing::redrive).await? {
+        records.push(match record {
+            Ok((record, offset)) => record.check_original(request, offset).await.map(|()| record),
+            Err(error) => Err(error),
+        });
+    }
+    write(request, records, body.dry_run).await
 }
 
-async fn copy(
+async fn read<T>(
     request: &Request,
     body: &CopyRecords,
-    convert: &dyn Fn(&Entry<'_>) -> Result<Outgoing>,
-) -> Result<Response> {
+    convert: &dyn Fn(&Entry<'_>) -> Result<(Outgoing, T)>,
+) -> Result<Vec<Result<(Outgoing, T)>>> {
     if !(1..=MAX_COPIED).contains(&body.records.len()) {
         return Err(Error::invalid(format_args!("select 1 to {MAX_COPIED} records")));
     }
@@ -345,12 +382,12 @@ async fn copy(
     let (mut records, mut bytes) = (Vec::new(), 0);
     for position in &body.records {
         let record = reader.one(position.partition, position.offset.0, convert).await?;
-        bytes += record.as_ref().map_or(0, Outgoing::size);
+        bytes += record.as_ref().map_or(0, |it| it.0.size());
         if bytes > MAX_COPIED_BYTES {
             return Err(Error::new(413, "the records exceed 64 MiB; select fewer"));
         }
         records.push(record);
     }
     request.audit_read("copy", request.path(0));
-    write(request, records, body.dry_run).await
+    Ok(records)
 }

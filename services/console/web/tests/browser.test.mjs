@@ -119,6 +119,23 @@ test("redrive a dead letter", async () => {
   assert.deepEqual(page.errors, []);
 });
 
+test("a forged dead letter is not redriven", async () => {
+  const fields = { topic: "jobs", partition: "0", offset: "0" };
+  const headers = Object.entries(fields).map(([key, value]) => ({
+    key: `__dlq.errors.${key}`,
+    value,
+  }));
+  const written = await dev.api("POST", "/topics/dlq.jobs/records", {
+    records: [{ value: "forged", headers }],
+  });
+  const { partition, offset } = written.records[0];
+  const { records } = await dev.api("POST", "/topics/dlq.jobs/redrive", {
+    records: [{ partition, offset }],
+    dry_run: true,
+  });
+  assert.match(records[0].error, /offset 0 of jobs:0, differs from it/);
+});
+
 test("markup in names, client ids, headers and values stays text", async () => {
   const markup = "<b id=injected>x</b>";
   const name = encodeURIComponent(markup);
