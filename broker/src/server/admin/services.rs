@@ -13,6 +13,8 @@ use crate::shard::Shard;
 pub struct ServicesStatus {
     /// The memory limit of the process; 0 if this broker has no services.
     pub memory_limit_bytes: AtomicU64,
+    /// The memory that counts against the limit, as of a few seconds ago.
+    pub memory_bytes: AtomicU64,
     /// The process id while the process accepts connections, and otherwise 0.
     pub pid: AtomicU32,
     /// Times the process has ended unexpectedly or could not be started.
@@ -24,6 +26,7 @@ pub struct ServicesStatus {
 /// The supervisor updates this status, and `/health` and `/metrics` show it.
 pub static SERVICES_STATUS: ServicesStatus = ServicesStatus {
     memory_limit_bytes: AtomicU64::new(0),
+    memory_bytes: AtomicU64::new(0),
     pid: AtomicU32::new(0),
     failures: AtomicU64::new(0),
     accept_errors: AtomicU64::new(0),
@@ -46,7 +49,8 @@ pub(super) fn add_health(body: &mut Value) -> Option<String> {
 }
 
 pub(super) fn collect(shard: &Shard, page: &mut Page) {
-    let ServicesStatus { memory_limit_bytes, pid, failures, accept_errors } = &SERVICES_STATUS;
+    let ServicesStatus { memory_limit_bytes, memory_bytes, pid, failures, accept_errors } =
+        &SERVICES_STATUS;
     let limit = memory_limit_bytes.load(Relaxed);
     if shard.id != ShardId(0) || limit == 0 {
         return;
@@ -55,6 +59,8 @@ pub(super) fn collect(shard: &Shard, page: &mut Page) {
     page.gauge("corelog_services_up", help, &[], f64::from(pid.load(Relaxed) != 0));
     let help = "The memory limit of the services process.";
     page.gauge("corelog_services_memory_limit_bytes", help, &[], limit as f64);
+    let help = "The memory of the services process that counts against its limit.";
+    page.gauge("corelog_services_memory_bytes", help, &[], memory_bytes.load(Relaxed) as f64);
     let help = "Times the services process has ended unexpectedly or could not be started.";
     page.counter("corelog_services_restarts_total", help, &[], failures.load(Relaxed) as f64);
     let help = "Failures to accept a connection for the services process.";

@@ -25,6 +25,8 @@ const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// A process that ran for this long is restarted after the minimum backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(60);
 const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// How often the memory use of the process is read.
+const MEMORY_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the process may take to write its last log lines.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -113,6 +115,7 @@ impl Shared {
         let mut child = self.spawn(other_end.into())?;
         let forwarded = self.forward_connections(&channel, child.id());
         SERVICES_STATUS.pid.store(0, Ordering::Relaxed);
+        SERVICES_STATUS.memory_bytes.store(0, Ordering::Relaxed);
         // The process exits at the end of its input, and its exit ends this read.
         drop(channel.shutdown(Shutdown::Write).and_then(|()| channel.read_exact(&mut [0; 2])));
         child.kill()?;
@@ -143,10 +146,15 @@ impl Shared {
         SERVICES_STATUS.pid.store(pid, Ordering::Relaxed);
         tracing::debug!(pid, "the services process is ready");
         sources.extend(self.listeners.iter().map(|it| PollFd::new(&it.socket, PollFlags::IN)));
+        let mut sampled = None;
         loop {
             // While the process is behind, connections stay in the listeners' backlogs.
             wait(&mut [stop.clone(), PollFd::new(channel, PollFlags::OUT)], None)?;
-            wait(&mut sources, None)?;
+            wait(&mut sources, Some(MEMORY_INTERVAL))?;
+            if sampled.is_none_or(|at: Instant| at.elapsed() >= MEMORY_INTERVAL) {
+                sampled = Some(Instant::now());
+                SERVICES_STATUS.memory_bytes.store(data_bytes(pid).unwrap_or(0), Ordering::Relaxed);
+            }
             let (ends, listeners) = sources.split_at(2);
             if ends.iter().any(is_ready) {
                 return Ok(());
@@ -167,6 +175,13 @@ impl Shared {
         let mut stop = [PollFd::new(&self.control, PollFlags::IN)];
         wait(&mut stop, Some(timeout)).is_ok() && is_ready(&stop[0])
     }
+}
+
+/// The memory of a process that counts against `RLIMIT_DATA`.
+fn data_bytes(pid: u32) -> Option<u64> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    let kib = status.lines().find_map(|line| line.strip_prefix("VmData:")?.strip_suffix("kB"))?;
+    Some(kib.trim().parse::<u64>().ok()? * 1024)
 }
 
 /// Accepts one connection and sends it over `channel`.
