@@ -85,6 +85,7 @@ mod partitions {
     pub(crate) mod scatter;
     pub(crate) mod scrub;
     pub(crate) mod tiered;
+    mod validation;
 }
 
 mod shard;

@@ -45,7 +45,7 @@ use crate::shard::tiering::Tiering;
 use crate::shard::view::{NodeInfo, View};
 
 pub(crate) mod acl_subject;
-mod append_queue;
+pub(crate) mod append_queue;
 pub(crate) mod auth_throttle;
 pub(crate) mod budgets;
 pub(crate) mod disk;
@@ -155,8 +155,6 @@ pub(crate) struct Network {
     pub(crate) connections: ConnectionRegistry,
     /// Limits TLS handshake computation to one step at a time, interleaved with other work.
     pub(crate) handshakes: Semaphore,
-    /// Limits the conversions of old message formats, which share the blocking pool with the disk.
-    pub(crate) conversions: Semaphore,
     /// Tracks failed authentications and limits concurrent password hashing.
     pub(crate) auth_throttle: AuthThrottle,
     /// The security settings of each open listener.
@@ -248,6 +246,8 @@ pub(crate) struct ShardParts {
     pub(crate) followers: Arc<Followers>,
     /// The size of all shards' caches of remote data, in bytes.
     pub(crate) remote_cache_bytes: Arc<AtomicU64>,
+    /// The size of all shards' requests with deferred batches, in bytes.
+    pub(crate) deferred_bytes: Arc<AtomicU64>,
     pub(crate) budgets: Arc<QuotaBudgets>,
 }
 
@@ -258,7 +258,6 @@ impl Shard {
             network: Network {
                 connections: parts.connections,
                 handshakes: Semaphore::new(1),
-                conversions: Semaphore::new(1),
                 auth_throttle: AuthThrottle::new(),
                 listener_states: RefCell::default(),
                 listeners: RefCell::default(),
@@ -278,7 +277,7 @@ impl Shard {
                 mesh: parts.mesh,
                 calls: RefCell::new(Map::default()),
                 next_call: Cell::new(0),
-                appends: AppendQueue::default(),
+                appends: AppendQueue::new(parts.deferred_bytes),
             },
             shutdown: Shutdown {
                 stopping: Cell::new(false),

@@ -5,6 +5,7 @@ pub(crate) mod acl_explanation;
 mod acls;
 mod browse;
 mod cluster_configs;
+mod cluster_key;
 mod deleted_topics;
 pub(crate) mod formats;
 pub(crate) mod groups;

@@ -20,7 +20,7 @@ use futures_lite::future::or;
 use runtime::sync::{Notify, OneshotReceiver, OneshotSender, Permit, Semaphore, oneshot};
 use runtime::{Nanos, Stream, TaskClass, World};
 use security::stream::{Receiver, Sender};
-use security::tls;
+use security::tls::{self, Certificate};
 
 pub(crate) use self::framing::Framing;
 use self::receive_buffer::ReceiveBuffer;
@@ -60,6 +60,8 @@ struct Shared {
     receiving_at: Cell<Option<Nanos>>,
     /// Wakes the receive task of a channel that reads in batches when a response is awaited.
     awaited: Rc<Notify>,
+    /// The peer's verified certificate, if the connection uses TLS.
+    certificate: Option<Certificate>,
 }
 
 #[derive(Default)]
@@ -136,10 +138,14 @@ impl Channel {
         Err(failed(reason))
     }
 
+    pub(crate) fn certificate(&self) -> Option<&Certificate> {
+        self.0.shared.certificate.as_ref()
+    }
+
     fn start(
         world: &World,
         address: &str,
-        (receiver, sender): (Receiver, Sender),
+        (receiver, sender, certificate): (Receiver, Sender, Option<Certificate>),
         (framing, config): (Framing, &ClusterConfig),
     ) -> Self {
         let shared = Rc::new(Shared {
@@ -153,6 +159,7 @@ impl Channel {
             reads_in_batches: Cell::new(false),
             receiving_at: Cell::new(None),
             awaited: Rc::new(Notify::new()),
+            certificate,
         });
         world.spawn(TaskClass::Serve, send_all(Rc::clone(&shared), sender));
         world.spawn(TaskClass::Serve, receive_all(Rc::clone(&shared), world.clone(), receiver));
@@ -346,16 +353,17 @@ async fn open(
     stream: Stream,
     address: &str,
     config: &ClusterConfig,
-) -> Result<(Receiver, Sender), String> {
+) -> Result<(Receiver, Sender, Option<Certificate>), String> {
     let Some(trust) = &config.trust else {
         let (receiver, sender) = stream.split();
-        return Ok((Receiver::Plain(receiver), Sender::Plain(sender)));
+        return Ok((Receiver::Plain(receiver), Sender::Plain(sender), None));
     };
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let opened = Box::pin(tls::connect(world, stream, trust, host)).await;
-    let opened = opened.map_err(|error| error.to_string())?;
-    Ok((Receiver::Tls(Box::new(opened.receiver)), Sender::Tls(Box::new(opened.sender))))
+    let tls::TlsConnection { receiver, sender, certificate } =
+        opened.map_err(|error| error.to_string())?;
+    Ok((Receiver::Tls(Box::new(receiver)), Sender::Tls(Box::new(sender)), certificate))
 }
 
 async fn send_all(shared: Rc<Shared>, mut sender: Sender) {

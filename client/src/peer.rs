@@ -7,11 +7,13 @@ use bytes::Bytes;
 use protocol::formats;
 use protocol::native::{Encoder, FrameError};
 use runtime::World;
+use security::nodes::AllowedNodes;
 use security::tls::Trust;
+use security::validity::Validity;
 
 use crate::channel::Expect;
 use crate::config::ClusterConfig;
-use crate::error::ClientError;
+use crate::error::{ChannelError, ClientError};
 use crate::wire::native::{NativeConnection, PeerInfo};
 
 /// Maximum number of in-flight requests per connection.
@@ -63,6 +65,31 @@ impl Peer {
         let peer_info =
             connection.handshake(&cluster, config.cluster_id.as_deref(), FORMATS_KNOWN).await?;
         Ok(Self { connection, peer_info })
+    }
+
+    /// Like [`Self::connect`], and checks that the peer's certificate is a coordinator's.
+    ///
+    /// # Errors
+    /// Also fails if the certificate is valid only for brokers.
+    pub async fn connect_to_coordinator(
+        world: &World,
+        address: &str,
+        config: PeerConfig,
+    ) -> Result<Self, ClientError> {
+        let peer = Self::connect(world, address, config).await?;
+        let wrong_node = |reason| ChannelError::Connect { address: address.to_owned(), reason };
+        peer.nodes().check_coordinator().map_err(wrong_node)?;
+        Ok(peer)
+    }
+
+    /// Returns the nodes for which the peer's certificate is valid: all nodes without TLS.
+    pub fn nodes(&self) -> AllowedNodes {
+        AllowedNodes::of(self.connection.channel().certificate())
+    }
+
+    /// Returns the validity period of the peer's certificate; `None` without TLS.
+    pub fn certificate_validity(&self) -> Option<Validity> {
+        Validity::of(self.connection.channel().certificate()?)
     }
 
     /// Sends a request and returns its response frame. `encode` writes the frame header for the

@@ -12,6 +12,7 @@ use protocol::native::Frame;
 use protocol::native::quorum::CoordinatorIdentity;
 use runtime::sync::Gate;
 use runtime::{TaskClass, World};
+use security::nodes::Node;
 use security::tls::InterBrokerTls;
 
 use crate::consensus::Message;
@@ -154,7 +155,7 @@ impl Link {
                 connect_timeout: CONNECT_TIMEOUT,
                 trust: me.members.as_ref().map(|members| members.trust.clone()),
             };
-            match Peer::connect(world, address, config).await {
+            match Peer::connect_to_coordinator(world, address, config).await {
                 Ok(peer) => self.exchange_identities(world, me, &peer).await,
                 Err(error) => tracing::debug!(%error, "cannot connect to another coordinator"),
             }
@@ -171,19 +172,24 @@ impl Link {
             let own = me.identity(&cluster_id);
             let call = peer.call(CONNECT_TIMEOUT, Vec::new(), |id, to| own.encode(id, to));
             let Ok(response) = call.await else { return };
-            let read = Frame::parse(&response).and_then(|frame| {
-                let identity = CoordinatorIdentity::read_response(&frame)?;
-                me.observe(&identity);
-                Ok(PeerInfo {
-                    id: identity.id,
-                    disk: identity.disk,
-                    cluster_id: identity.cluster_id.map(str::to_owned),
-                    quorum: identity.quorum.to_owned(),
-                    formats_known: peer.formats_known(),
-                    formats: peer.formats(),
-                })
-            });
-            let Ok(reported) = read else { return };
+            let Ok(frame) = Frame::parse(&response) else { return };
+            let Ok(identity) = CoordinatorIdentity::read_response(&frame) else { return };
+            if let Err(reason) = peer.nodes().check(Node::Coordinator(identity.id)) {
+                return tracing::warn!(
+                    address = identity.address,
+                    reason,
+                    "a coordinator reports an id that is not in its certificate, and is ignored"
+                );
+            }
+            me.observe(&identity);
+            let reported = PeerInfo {
+                id: identity.id,
+                disk: identity.disk,
+                cluster_id: identity.cluster_id.map(str::to_owned),
+                quorum: identity.quorum.to_owned(),
+                formats_known: peer.formats_known(),
+                formats: peer.formats(),
+            };
             *self.open.borrow_mut() = Some((reported, peer.clone()));
             or(peer.ended(), world.sleep(IDENTIFY_INTERVAL)).await;
         }

@@ -141,6 +141,10 @@ impl Controller {
                 }
                 Reply::Noted
             }
+            Command::RotateMemberKey(key) => {
+                draft.add_record(Record::MemberKey(key));
+                Reply::Noted
+            }
             Command::AlterScram(alter) => Reply::AlteredScram(draft.alter_scram(&alter)),
             Command::ReportLogEnds { logs, .. } => {
                 draft.elect_from_log_ends(&logs, now_ms);

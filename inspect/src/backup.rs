@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 use crate::Query;
 
 /// Requests a [`BackupReport`]. The metadata includes SCRAM credentials and the key between
-/// brokers, so the query needs both `CLUSTER_ACTION` and `ALTER` on the cluster.
+/// brokers, so the query needs both `CLUSTER_ACTION` and `ALTER` on the cluster. Without ACLs, only
+/// a client on the broker's machine gets the file, and only on the built-in listener.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct BackupQuery {
     /// Report only the version, to find the broker with the newest metadata.

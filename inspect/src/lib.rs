@@ -7,6 +7,7 @@
 
 pub mod backup;
 pub mod build;
+pub mod certificates;
 pub mod clients;
 pub mod cluster;
 pub mod diagnostics;

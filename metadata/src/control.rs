@@ -104,6 +104,8 @@ pub enum Command {
     /// Set the shared secret with which brokers authenticate each other, unless the cluster already
     /// has one.
     SetMemberKey(MemberKey),
+    /// Replace that secret.
+    RotateMemberKey(MemberKey),
     /// Change users' SCRAM credentials (AlterUserScramCredentials, KIP-554).
     AlterScram(AlterScram),
     /// Report where replicas' logs end, so that their partitions get leaders after a quorum

@@ -10,6 +10,7 @@
 //! `check_produced` adds the rules for batches from clients. Neither inspects the records:
 //! [`CheckedBatch::walk`] validates those in place for uncompressed batches.
 
+use bytes::Bytes;
 use zerocopy::FromBytes;
 
 use crate::crc::crc32c;
@@ -47,6 +48,30 @@ pub struct CheckedBatch<'a> {
     bytes: &'a [u8],
     header: &'a BatchHeader,
     compression: Compression,
+}
+
+/// A [`CheckedBatch`] that owns its bytes, so that it can be checked on one thread and appended on
+/// another.
+#[derive(Debug, Clone)]
+pub struct OwnedBatch {
+    bytes: Bytes,
+    compression: Compression,
+}
+
+impl OwnedBatch {
+    /// Takes a reference to the bytes of `batch` in `buffer`, without copying them.
+    ///
+    /// # Panics
+    /// If `buffer` does not contain `batch`.
+    pub fn new(batch: &CheckedBatch<'_>, buffer: &Bytes) -> Self {
+        Self { bytes: buffer.slice_ref(batch.bytes), compression: batch.compression }
+    }
+
+    /// Returns the batch, without checking it again.
+    pub fn get(&self) -> CheckedBatch<'_> {
+        let header = BatchHeader::peek(&self.bytes).expect("a checked batch has a header");
+        CheckedBatch { bytes: &self.bytes, header, compression: self.compression }
+    }
 }
 
 /// The producer id, epoch and sequence range of a batch (KIP-98).

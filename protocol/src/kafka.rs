@@ -66,6 +66,7 @@ pub mod read_share_group_state;
 pub mod remove_raft_voter;
 pub mod restore_tiered_topic;
 pub mod restore_topic;
+pub mod rotate_cluster_key;
 pub mod sasl_authenticate;
 pub mod sasl_handshake;
 pub mod share_acknowledge;

@@ -68,6 +68,8 @@ pub enum Cap {
     /// The number of topics and partitions times the longest preceding string; see
     /// [`REPEATED_BYTES_MAX`].
     RepeatedBytes,
+    /// The items among [`Self::Items`] that are not numbers, in a request; see [`STRUCTURES_MAX`].
+    Structures,
     /// Items of all other arrays together.
     #[default]
     Items,
@@ -82,6 +84,7 @@ impl std::fmt::Display for Cap {
             Self::Tags => "tagged fields",
             Self::StringBytes => "bytes of text",
             Self::RepeatedBytes => "topics or partitions for so long a name",
+            Self::Structures => "array items that are not numbers",
             Self::Items => "array items",
         })
     }
@@ -141,6 +144,9 @@ const RELAXED_BYTES_MAX: usize = 1 << 20;
 /// topic name times the maximum partition count.
 pub const REPEATED_BYTES_MAX: usize = 64 << 20;
 
+/// Limits [`Cap::Structures`]. A string or a structure costs a handler far more than a number.
+pub const STRUCTURES_MAX: usize = 100_000;
+
 /// A cursor over borrowed bytes that never copies or panics. Array allocations are charged to a
 /// budget of [`ALLOCATED_BASE`] plus [`ALLOCATED_PER_BYTE`] times the input size.
 #[derive(Debug, Clone)]
@@ -156,6 +162,8 @@ pub struct Reader<'a> {
     /// The length of the longest string so far, and the remainder of [`REPEATED_BYTES_MAX`].
     text_bytes_max: usize,
     repeated_bytes: usize,
+    /// The remainder of [`STRUCTURES_MAX`].
+    structures: usize,
 }
 
 impl<'a> Reader<'a> {
@@ -169,12 +177,18 @@ impl<'a> Reader<'a> {
             next_cap: Cap::Items,
             text_bytes_max: 0,
             repeated_bytes: usize::MAX,
+            structures: usize::MAX,
         }
     }
 
-    /// Creates a reader for a request, with [`Limits::REQUEST`] and [`REPEATED_BYTES_MAX`].
+    /// Creates a reader for a request, with [`Limits::REQUEST`], [`REPEATED_BYTES_MAX`] and
+    /// [`STRUCTURES_MAX`].
     pub const fn request(bytes: &'a [u8]) -> Self {
-        Self { repeated_bytes: REPEATED_BYTES_MAX, ..Self::new(bytes, Limits::REQUEST) }
+        Self {
+            repeated_bytes: REPEATED_BYTES_MAX,
+            structures: STRUCTURES_MAX,
+            ..Self::new(bytes, Limits::REQUEST)
+        }
     }
 
     /// Creates a reader for a response, with [`Limits::RESPONSE`].
@@ -280,13 +294,18 @@ impl<'a> Reader<'a> {
             Cap::Topics => &mut self.left.topics,
             Cap::Partitions => &mut self.left.partitions,
             Cap::Groups => &mut self.left.groups,
-            Cap::Tags | Cap::StringBytes | Cap::RepeatedBytes | Cap::Items => &mut self.left.items,
+            Cap::Tags | Cap::StringBytes | Cap::RepeatedBytes | Cap::Structures | Cap::Items => {
+                &mut self.left.items
+            }
         };
         let claimed = u32::try_from(count).ok().and_then(|count| left.checked_sub(count));
         *left = claimed.ok_or(DecodeError::OverCap(cap))?;
         if matches!(cap, Cap::Topics | Cap::Partitions) {
             let left = self.repeated_bytes.checked_sub(count.saturating_mul(self.text_bytes_max));
             self.repeated_bytes = left.ok_or(DecodeError::OverCap(Cap::RepeatedBytes))?;
+        } else if cap == Cap::Items && item_memory_bytes > size_of::<i64>() {
+            let left = self.structures.checked_sub(count);
+            self.structures = left.ok_or(DecodeError::OverCap(Cap::Structures))?;
         }
         let memory_bytes = count.saturating_mul(item_memory_bytes);
         self.budget = self.budget.checked_sub(memory_bytes).ok_or(DecodeError::OverBudget)?;

@@ -43,7 +43,7 @@ use std::time::Duration;
 use crate::chunk::{Paging, Pool};
 use crate::lag::LoopLag;
 use crate::recorder::{Recorder, Sources, TaskTag};
-use crate::sync::Notify;
+use crate::sync::{Notify, Semaphore};
 use crate::{BlockingPanicked, IoBackend, Nanos, ShardId, ShardsConfig, TaskClass};
 
 /// One shard's handle to the real runtime.
@@ -63,6 +63,8 @@ pub(crate) struct Inner {
     kernel: Rc<kernel::Kernel>,
     loop_state: engine::LoopState,
     blocking: Rc<blocking::BlockingPool>,
+    pub(crate) computations: Semaphore,
+    pub(crate) compute_time: Cell<Duration>,
     spin: Duration,
     random: Cell<u64>,
 }
@@ -107,6 +109,8 @@ impl World {
             timers: timer::Timers::default(),
             loop_state: engine::LoopState::default(),
             blocking,
+            computations: Semaphore::new(1),
+            compute_time: Cell::default(),
             spin: config.spin,
             random: Cell::new(clock::entropy()),
         })))
@@ -172,6 +176,10 @@ impl World {
             Poll::Pending
         })
         .await;
+    }
+
+    pub(crate) fn polled_at(&self) -> Nanos {
+        self.0.loop_state.polled_at.get()
     }
 
     pub(crate) fn should_yield(&self) -> bool {

@@ -207,6 +207,27 @@ impl World {
         }
     }
 
+    /// Collects `items`, which may be many or slow to produce, and yields between them as needed.
+    /// A short list is collected without reading the clock.
+    pub async fn collect<T>(&self, items: impl IntoIterator<Item = T>) -> Vec<T> {
+        let items = items.into_iter();
+        let mut all = Vec::with_capacity(items.size_hint().0);
+        for item in items {
+            all.push(item);
+            self.yield_after(all.len()).await;
+        }
+        all
+    }
+
+    /// For a loop that has processed `count` items: like [`Self::yield_if_needed`], but reads the
+    /// clock only after every 32nd.
+    #[inline]
+    pub async fn yield_after(&self, count: usize) {
+        if count % 32 == 31 {
+            self.yield_if_needed().await;
+        }
+    }
+
     /// Runs blocking or CPU-heavy `work` on the blocking pool. It runs to completion even if the
     /// future is dropped.
     ///
@@ -221,6 +242,68 @@ impl World {
             WorldKind::Sim(world) => world.blocking(work).await,
         };
         outcome.map_err(BlockingPanicked::new)
+    }
+
+    /// Like [`Self::blocking`], for work whose cost a client controls. Only one such closure runs
+    /// per shard, in the order of the calls, which leaves the other threads to the disk and bounds
+    /// the memory in use.
+    ///
+    /// # Errors
+    /// Fails if `work` panics.
+    pub async fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, BlockingPanicked> {
+        Ok(self.compute_timed(work).await?.0)
+    }
+
+    /// Like [`Self::compute`], and also returns how long `work` ran after it had its turn.
+    ///
+    /// # Errors
+    /// Fails if `work` panics.
+    pub async fn compute_timed<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<(T, Duration), BlockingPanicked> {
+        let _permit = match &self.0 {
+            WorldKind::Real(world) => Some(world.0.computations.acquire(1).await),
+            WorldKind::Sim(_) => None,
+        };
+        self.blocking_timed(work).await
+    }
+
+    /// Like [`Self::compute_timed`], for a caller that has its own limit on concurrent calls.
+    ///
+    /// # Errors
+    /// Fails if `work` panics.
+    pub async fn blocking_timed<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<(T, Duration), BlockingPanicked> {
+        let began = self.now();
+        let (output, time) = (self.blocking(work).await?, self.now().since(began));
+        if let WorldKind::Real(world) = &self.0 {
+            world.0.compute_time.update(|total| total + time);
+        }
+        Ok((output, time))
+    }
+
+    /// The total time of this shard's calls of [`Self::compute`] and its variants. It increases in
+    /// the poll in which a call returns. Always zero in a simulation.
+    pub fn compute_time(&self) -> Duration {
+        match &self.0 {
+            WorldKind::Real(world) => world.0.compute_time.get(),
+            WorldKind::Sim(_) => Duration::ZERO,
+        }
+    }
+
+    /// When the shard last polled for I/O. Does not read the clock.
+    #[inline]
+    pub fn polled_at(&self) -> Nanos {
+        match &self.0 {
+            WorldKind::Real(world) => world.polled_at(),
+            WorldKind::Sim(world) => world.now(),
+        }
     }
 
     /// A random number, seeded by the kernel or by the simulation. Not cryptographically secure.

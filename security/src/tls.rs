@@ -40,6 +40,9 @@ pub enum HandshakeError {
     TooLong,
 }
 
+/// An X.509 certificate in DER.
+pub type Certificate = CertificateDer<'static>;
+
 /// A connection whose handshake is complete.
 pub struct TlsConnection {
     /// The half that decrypts incoming data.
@@ -47,7 +50,7 @@ pub struct TlsConnection {
     /// The sending half of a TLS connection.
     pub sender: Sender,
     /// The peer's verified leaf certificate, if it presented one.
-    pub certificate: Option<CertificateDer<'static>>,
+    pub certificate: Option<Certificate>,
 }
 
 /// Performs the server side of a handshake. Each step holds a permit of `turns` until the shard has

@@ -11,6 +11,7 @@ pub mod groups {
     pub mod consumer;
     pub mod share;
     pub mod streams;
+    mod subscribers;
     mod subscription;
 }
 
@@ -24,6 +25,7 @@ pub mod transactions {
     pub mod transaction;
 }
 
+pub mod pattern;
 mod records;
 #[cfg(test)]
 mod scenario;

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use protocol::batch::compress::INLINE_COST_MAX;
 use protocol::ids::BrokerId;
 use runtime::ShardId;
 
@@ -80,6 +81,9 @@ pub struct Tuning {
     pub read_ahead_bytes: usize,
     /// Flushed data, in bytes, that stays cached even if no reader is known to want it.
     pub cache_reserve_bytes: u64,
+    /// The most record bytes that a shard validates or searches without yielding; see
+    /// [`INLINE_COST_MAX`]. A more expensive batch is processed on another thread.
+    pub inline_cost_max: usize,
 }
 
 impl Default for Tuning {
@@ -96,6 +100,7 @@ impl Default for Tuning {
             marker_ms: 40,
             read_ahead_bytes: 128 << 10,
             cache_reserve_bytes: 8 << 20,
+            inline_cost_max: INLINE_COST_MAX,
         }
     }
 }

@@ -35,7 +35,7 @@ pub use config::{
 pub use device::{Device, DeviceLimits, DeviceStats};
 pub use error::{AppendError, FenceReason, Fenced, OpenError, ReadError, StoreError};
 pub use log::producers::sequence_precedes;
-pub use log::{AbortedSpan, CompactionBounds, SegmentSummary, first_record_at_or_after};
+pub use log::{AbortedSpan, CompactionBounds, SegmentSummary, TimeSearch};
 pub use log::{
     AbortedTransaction, ActiveProducer, AppendContext, AppendInfo, AppendOrigin, Log, LogObserver,
     ReadLimit, ReadOutcome, ReadWatcher, TimestampedOffset, TransactionEnd, VisibleEnd,

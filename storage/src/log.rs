@@ -18,6 +18,7 @@ pub(crate) mod retention;
 pub(crate) mod state;
 pub(crate) mod tail;
 mod tails;
+mod time_lookup;
 pub(crate) mod transactions;
 mod truncate;
 mod verify;
@@ -28,7 +29,8 @@ pub use compaction::CompactionBounds;
 pub(crate) use compaction::EmptiedMarkers;
 pub use export::{AbortedSpan, SegmentSummary};
 pub use producers::ActiveProducer;
-pub use read::{ReadLimit, ReadOutcome, TimestampedOffset, first_record_at_or_after};
+pub use read::{ReadLimit, ReadOutcome, TimestampedOffset};
+pub use time_lookup::TimeSearch;
 pub use transactions::{AbortedTransaction, TransactionEnd};
 pub use watch::{LogObserver, ReadWatcher, VisibleEnd};
 

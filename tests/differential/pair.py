@@ -11,7 +11,7 @@ from dataclasses import dataclass
 import batches
 import kafka_wire
 import known
-from codec import NO_UUID, Codec, definition, versions
+from kafka_codec import NO_UUID, Codec, definition, versions
 
 # The fields that hold ids which a broker assigns, and the kind of each id.
 ID_FIELDS = {"TopicId": "topic", "ProducerId": "producer", "V3AndBelowProducerId": "producer",

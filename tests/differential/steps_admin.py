@@ -1,6 +1,6 @@
 """Steps that administer topics, configs and ACLs, and that describe the cluster."""
 
-from codec import NO_UUID
+from kafka_codec import NO_UUID
 from sequence import TIMEOUT_MS, Topic, step
 
 TOPIC = 2

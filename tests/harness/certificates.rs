@@ -3,6 +3,7 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DnType,
@@ -12,6 +13,7 @@ use rcgen::{
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
 use security::base64;
+use security::tls::MEMBER;
 use serde_json::{Value, json};
 
 /// A test CA that signs certificates and JWTs.
@@ -63,6 +65,19 @@ impl CertificateAuthority {
         self.issue(name, |params| params.not_after = rcgen::date_time_ymd(2020, 1, 1))
     }
 
+    /// Issues the certificate of a node, such as `broker-1`, that expires after `lifetime`.
+    ///
+    /// # Errors
+    /// See [`CertificateAuthority::certificate`].
+    pub fn node(&self, name: &str, lifetime: Duration) -> io::Result<Certificate> {
+        let names = [MEMBER.to_owned(), format!("{name}.{MEMBER}")];
+        let names = CertificateParams::new(names).map_err(io::Error::other)?.subject_alt_names;
+        self.issue(name, |params| {
+            params.subject_alt_names.extend(names);
+            params.not_after = (SystemTime::now() + lifetime).into();
+        })
+    }
+
     /// Returns a PEM certificate revocation list that revokes the certificates issued for `names`.
     ///
     /// # Errors
@@ -86,7 +101,11 @@ impl CertificateAuthority {
         list.signed_by(&self.issuer).and_then(|list| list.pem()).map_err(io::Error::other)
     }
 
-    fn issue(&self, name: &str, edit: fn(&mut CertificateParams)) -> io::Result<Certificate> {
+    fn issue(
+        &self,
+        name: &str,
+        edit: impl FnOnce(&mut CertificateParams),
+    ) -> io::Result<Certificate> {
         let hosts = ["localhost".to_owned(), "127.0.0.1".to_owned()];
         let mut params = CertificateParams::new(hosts).map_err(io::Error::other)?;
         params.distinguished_name.push(DnType::OrganizationalUnitName, "tests");

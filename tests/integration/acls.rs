@@ -199,6 +199,7 @@ fn expected(api: Api) -> ([i16; 4], Option<i16>) {
         AlterUserScramCredentials => ([C; 4], Some(91)),
         // The request holds no topic.
         RestoreTieredTopic => ([C; 4], Some(42)),
+        RotateClusterKey => ([C; 4], Some(0)),
         UnregisterBroker => ([C; 4], Some(102)),
         UnregisterController => ([C; 4], Some(136)),
         UpdateFeatures | AddRaftVoter | RemoveRaftVoter => ([C; 4], None),
@@ -290,6 +291,7 @@ fn s24_each_cluster_operation_authorizes_only_its_apis() {
         AlterReplicaLogDirs,
         AlterUserScramCredentials,
         RestoreTieredTopic,
+        RotateClusterKey,
         UnregisterBroker,
         UnregisterController,
         UpdateFeatures,

@@ -254,6 +254,27 @@ fn request_quota_throttles_only_the_offending_client() {
 }
 
 #[test]
+fn request_quota_covers_validation_on_another_thread() {
+    if is_apache_kafka() {
+        return;
+    }
+    let server = Server::start(&["--shards", "1"]);
+    let mut admin = server.connect();
+    let settings = [("compression.type", "zstd"), ("compression.zstd.level", "19")];
+    assert_eq!(admin.create("slow", 1, &settings), ErrorCode::None);
+    let greedy = ("client-id", Some("greedy"));
+    // The burst allowance is 20 ms: far more than the shard spends, and far less than the thread.
+    assert_eq!(alter_for(&mut admin, greedy, "request_percentage", Some(0.2)), ErrorCode::None);
+    let mut builder = BatchBuilder::new(Compression::None);
+    let value: String = (0..100_000_u64).map(|it| (it * it % 99_991).to_string()).collect();
+    builder.append(None, Some(value.as_bytes()), &[], crate::fixture::now_ms()).unwrap();
+    let records = builder.take(Vec::new()).unwrap();
+    let mut greedy = server.connect().named("greedy");
+    greedy.call(Api::Produce, 12, &produce_request("slow", 0, &records));
+    assert!(describe_all(&mut greedy) > Duration::ZERO);
+}
+
+#[test]
 fn connection_creation_rate_is_limited_per_address() {
     if is_apache_kafka() {
         return;

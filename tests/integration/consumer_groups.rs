@@ -25,6 +25,7 @@ use crate::groups::member::{self, look_up};
 use crate::requests::commit_request;
 use crate::wire::{Client, Server};
 
+mod limits;
 mod migration;
 mod settings;
 

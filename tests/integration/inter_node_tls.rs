@@ -14,14 +14,15 @@ use protocol::native::quorum::CoordinatorIdentity;
 use protocol::native::{Encoder, Frame, FrameError, replica};
 use protocol::{BrokerId, ErrorCode};
 use tests::broker::{Broker, BrokerKind, LaunchPlan, Role};
-use tests::certificates::Certificate;
+use tests::certificates::{Certificate, CertificateAuthority};
 use tests::paths;
 use tests::seeded::SeededRng;
 use tests::tls::Client;
 use tests::wire::Wire;
 
 use crate::acls::members::Peer;
-use crate::fixture::is_apache_kafka;
+use crate::fixture::{is_apache_kafka, port_rng};
+use crate::wait::until;
 
 /// Runs `corelog`. Returns whether it succeeded, and its stdout and stderr.
 fn corelog(arguments: &[&str], dir: &Path) -> (bool, String) {
@@ -187,5 +188,51 @@ fn s25_nodes_must_present_a_matching_certificate() {
         let log = std::fs::read_to_string(&plan.log).unwrap();
         assert!(!log.contains("panicked"), "{log}");
     }
+    std::fs::remove_dir_all(&dir).unwrap();
+}
+
+#[test]
+fn health_reports_expiring_certificates_and_a_broker_is_no_coordinator() {
+    if is_apache_kafka() {
+        return;
+    }
+    let dir = paths::scratch("members-expiry").unwrap();
+    let issuer = CertificateAuthority::new(&dir, "ca").unwrap();
+    let mut seeded = port_rng("members-expiry");
+    let mut plan = |name: &str, days: u64, role: Role| {
+        issuer.node(name, Duration::from_hours(24 * days + 12)).unwrap();
+        let plan = LaunchPlan::new(BrokerKind::Corelog, &dir.join(name), &mut seeded).unwrap();
+        let file = dir.join(format!("{name}.toml"));
+        let config = format!(
+            "[members]\nca = \"ca.pem\"\ncertificate = \"{name}.crt\"\nkey = \"{name}.key\"\n"
+        );
+        std::fs::write(&file, config).unwrap();
+        let arguments = vec!["--config".into(), file.to_string_lossy().into_owned()];
+        LaunchPlan { arguments, role, ..plan }
+    };
+    let mut coordinator = plan("coordinator-1", 3, Role::Standalone);
+    let address = coordinator.host.at(coordinator.native).to_string();
+    coordinator.role = Role::Coordinator { id: 1, quorum: format!("1@{address}") };
+    let broker = plan("broker-1", 5, Role::Broker { id: 1, coordinators: address.clone() });
+    let running = [&coordinator, &broker].map(|plan| Broker::start(plan).unwrap());
+    let (is_healthy, printed) = corelog(&["cluster", "health", "-b", &broker.bootstrap()], &dir);
+    assert!(!is_healthy && printed.contains("of broker 1 expires in 5 days"), "{printed}");
+    assert!(
+        printed.contains(&format!("coordinator 1 at {address} expires in 3 days")),
+        "{printed}"
+    );
+
+    // Broker 1 has a valid node certificate and the cluster id, but may not serve metadata.
+    let coordinators = broker.host.at(broker.native).to_string();
+    let misled = plan("broker-2", 100, Role::Broker { id: 2, coordinators });
+    let log = dir.join("misled.log");
+    let file = std::fs::File::create(&log).unwrap();
+    let mut misled = misled.command().unwrap().stderr(file).spawn().unwrap();
+    until("the certificate is rejected", || {
+        std::fs::read_to_string(&log).unwrap().contains("is for broker-1, not for a coordinator")
+    });
+    misled.kill().unwrap();
+    misled.wait().unwrap();
+    drop(running);
     std::fs::remove_dir_all(&dir).unwrap();
 }

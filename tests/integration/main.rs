@@ -23,6 +23,7 @@ mod compaction;
 mod configs;
 mod consume_group;
 mod consumer_groups;
+mod costly_requests;
 mod deleted_topics;
 mod disk;
 mod features;

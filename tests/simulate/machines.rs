@@ -215,6 +215,7 @@ pub(crate) fn tiny() -> Tuning {
         chunk_bytes: 16 << 10,
         direct_bytes: 8 << 10,
         allocate_bytes: 256 << 10,
+        inline_cost_max: 2 << 10,
         ..Tuning::default()
     }
 }

@@ -166,6 +166,7 @@ impl Shard {
                 Err(format!("this shard would own more than {partitions_max} partitions"))
             };
             failed.extend(created.err().map(|reason| (*id, reason)));
+            self.world.yield_after(position).await;
         }
         // A single wait is enough: the newest ticket covers all earlier ones.
         let durable = self.store.durable(self.store.newest_ticket());

@@ -57,6 +57,8 @@ pub struct Limits {
     pub open_transactions_per_user_max: usize,
     /// Maximum offset commits per second for one group; 0 means unlimited.
     pub group_commits_per_second: u32,
+    /// Maximum cost of the different subscriptions in one consumer group (KIP-848) or share group.
+    pub group_subscription_cost_max: usize,
     /// Maximum number of new producer ids per minute; 0 means unlimited.
     pub producer_ids_per_minute: u32,
     /// Maximum number of idempotent producers tracked by the partitions of a shard.
@@ -95,6 +97,7 @@ impl Default for Limits {
             open_transactions_max: 10_000,
             open_transactions_per_user_max: 5_000,
             group_commits_per_second: 0,
+            group_subscription_cost_max: 100_000,
             producer_ids_per_minute: 10_000,
             producers_max: 100_000,
             partition_changes_per_second: 0,

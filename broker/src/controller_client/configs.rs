@@ -58,7 +58,7 @@ pub(crate) async fn alter(
 ) -> Vec<Result<(), CommandError>> {
     let requests = requests.into_iter().map(audit_topic::check_change);
     let requests = requests.map(|request| super::tiering::check_change(shard, request?));
-    run_valid(requests, async |requests| alter_unchecked(shard, requests, mode).await).await
+    run_valid(shard, requests, async |requests| alter_unchecked(shard, requests, mode).await).await
 }
 
 async fn alter_unchecked(
@@ -74,12 +74,15 @@ async fn alter_unchecked(
             .filter_map(|operation| set_key(&request.target, operation))
             .collect()
     };
-    let set: Vec<_> = requests.iter().map(set).collect();
+    let set = shard.world.collect(requests.iter().map(set)).await;
     match decide(shard, Command::AlterConfigs(requests, mode)).await {
         Ok(Reply::AlterConfigs(results)) => {
             let done = set.into_iter().zip(&results).filter(|(_, result)| result.is_ok());
             if mode == Mode::Apply {
-                done.for_each(|(keys, _)| log_ineffective(keys.into_iter()));
+                for (position, (keys, _)) in done.enumerate() {
+                    log_ineffective(keys.into_iter());
+                    shard.world.yield_after(position).await;
+                }
             }
             results
         }

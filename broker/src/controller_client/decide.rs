@@ -117,11 +117,18 @@ pub(crate) async fn ensure_node_key(shard: &Rc<Shard>) -> Result<(), CommandErro
     if shard.config.authorization.is_none() || shard.view.image().member_key().is_some() {
         return Ok(());
     }
-    let key = shard.world.secret().map_err(|error| CommandError {
+    decide(shard, Command::SetMemberKey(new_node_key(shard)?)).await.map(drop)
+}
+
+/// Generates a cluster key.
+///
+/// # Errors
+/// Fails if the system provides no random bytes.
+pub(crate) fn new_node_key(shard: &Shard) -> Result<MemberKey, CommandError> {
+    shard.world.secret().map(MemberKey).map_err(|error| CommandError {
         code: ErrorCode::UnknownServerError,
         message: format!("failed to generate a secret: {error}"),
-    })?;
-    decide(shard, Command::SetMemberKey(MemberKey(key))).await.map(drop)
+    })
 }
 
 /// Finalizes every feature that has no level yet. The format level is excluded, because only
@@ -139,19 +146,29 @@ pub(crate) async fn finalize_features(shard: &Rc<Shard>) -> Result<(), CommandEr
 }
 
 /// Passes the items that are `Ok` to `run` as one batch. Returns one result per item, in the
-/// original order.
+/// original order. Other tasks may run between two items.
 pub(crate) async fn run_valid<Q, T>(
+    shard: &Shard,
     items: impl Iterator<Item = Result<Q, CommandError>>,
     run: impl AsyncFnOnce(Vec<Q>) -> Vec<Result<T, CommandError>>,
 ) -> Vec<Result<T, CommandError>> {
     let mut valid = Vec::new();
     let checks: Vec<Result<(), CommandError>> =
-        items.map(|item| item.map(|item| valid.push(item))).collect();
+        shard.world.collect(items.map(|item| item.map(|item| valid.push(item)))).await;
     let results = if valid.is_empty() { Vec::new() } else { run(valid).await };
     let mut results = results.into_iter();
     let missing = || Err(unexpected());
     let one = |check: Result<(), CommandError>| {
         check.and_then(|()| results.next().unwrap_or_else(missing))
     };
-    checks.into_iter().map(one).collect()
+    shard.world.collect(checks.into_iter().map(one)).await
+}
+
+/// Returns `error` as the result of each of `count` items.
+pub(crate) async fn fail_all<T>(
+    shard: &Shard,
+    error: CommandError,
+    count: usize,
+) -> Vec<Result<T, CommandError>> {
+    shard.world.collect(std::iter::repeat_n(error, count).map(Err)).await
 }

@@ -26,7 +26,7 @@ pub(crate) async fn create(
 ) -> Vec<Result<CreatedTopic, CommandError>> {
     let requests = requests.into_iter().map(audit_topic::check_creation);
     let requests = requests.map(|request| super::tiering::check_creation(shard, request?));
-    run_valid(requests, async |requests| create_unchecked(shard, requests, mode).await).await
+    run_valid(shard, requests, async |requests| create_unchecked(shard, requests, mode).await).await
 }
 
 async fn create_unchecked(
@@ -37,8 +37,10 @@ async fn create_unchecked(
     let count = requests.len();
     match decide(shard, Command::CreateTopics(requests, mode)).await {
         Ok(Reply::CreateTopics(results)) => {
-            for created in results.iter().flatten().filter(|_| mode == Mode::Apply) {
+            let applied = results.iter().flatten().filter(|_| mode == Mode::Apply);
+            for (position, created) in applied.enumerate() {
                 configs::log_ineffective(created.configs.keys().filter_map(|it| topic_key(it)));
+                shard.world.yield_after(position).await;
             }
             results
         }
@@ -81,17 +83,13 @@ pub(crate) type AutoCreateErrors = BTreeMap<String, ErrorCode>;
 
 /// Creates the named topics that do not exist, if `auto.create.topics.enable` is set.
 pub(crate) async fn create_missing(shard: &Rc<Shard>, names: &BTreeSet<&str>) -> AutoCreateErrors {
-    let missing: Vec<String> = {
-        let image = shard.view.image();
-        let missing = names.iter().filter(|name| image.topic_id(name).is_none());
-        // The audit topic is never auto-created; its consumers get an unknown topic error.
-        let missing = missing.filter(|name| **name != topic_name::AUDIT);
-        let missing = missing.map(|name| (*name).to_owned()).collect();
-        if !is_auto_create_enabled(shard, &image) {
-            return AutoCreateErrors::new();
-        }
-        missing
-    };
+    if !is_auto_create_enabled(shard, &shard.view.image()) {
+        return AutoCreateErrors::new();
+    }
+    let missing = names.iter().filter(|name| shard.view.image().topic_id(name).is_none());
+    // The audit topic is never auto-created; its consumers get an unknown topic error.
+    let missing = missing.filter(|name| **name != topic_name::AUDIT);
+    let missing: Vec<String> = shard.world.collect(missing.map(|name| (*name).to_owned())).await;
     if missing.is_empty() {
         return AutoCreateErrors::new();
     }
@@ -101,7 +99,8 @@ pub(crate) async fn create_missing(shard: &Rc<Shard>, names: &BTreeSet<&str>) ->
         replication_factor: -1,
         ..NewTopic::default()
     };
-    let results = create(shard, missing.iter().map(request).collect(), Mode::Apply).await;
+    let requests = shard.world.collect(missing.iter().map(request)).await;
+    let results = create(shard, requests, Mode::Apply).await;
     let failed = missing.into_iter().zip(results);
     failed.filter_map(|(name, result)| Some((name, result.err()?.code))).collect()
 }

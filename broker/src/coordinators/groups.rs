@@ -12,7 +12,7 @@ use std::rc::Rc;
 
 use metadata::Topic;
 use protocol::{ErrorCode, PartitionIndex, TopicId, TopicPartition};
-use runtime::sync::OneshotReceiver;
+use runtime::sync::{OneshotReceiver, Semaphore};
 use state_machines::groups::{classic, consumer, share, streams};
 use storage::TransactionEnd;
 
@@ -38,6 +38,7 @@ mod offset_requests;
 mod offsets;
 mod positions;
 mod rebalances;
+mod regexes;
 pub(crate) mod settings;
 mod share_members;
 mod state;
@@ -49,8 +50,7 @@ pub(crate) use admin::{
 pub(crate) use backup::back_up;
 pub(crate) use consumer::{
     Assignor, ConsumerGroupDescription, ConsumerHeartbeatResult, ConsumerMemberDescription,
-    GroupError, LEAVE_GROUP_EPOCH, LEAVE_GROUP_STATIC_EPOCH, Partitions, by_topic,
-    compile_topic_regex, partitions,
+    GroupError, LEAVE_GROUP_EPOCH, LEAVE_GROUP_STATIC_EPOCH, Partitions, by_topic, partitions,
 };
 pub(crate) use consumers::{HeartbeatRequest, heartbeat as consumer_heartbeat};
 pub(crate) use members::{JoinRequest, SyncRequest, heartbeat, join, leave, sync};
@@ -59,11 +59,13 @@ pub(crate) use offset_requests::{
     delete_offsets, fetch,
 };
 pub(crate) use positions::{GroupPositions, for_each, rebalances};
+pub(crate) use regexes::match_later;
 pub(crate) use settings::MEMBER_BYTES_MAX;
 pub(crate) use share::ShareMemberDescription;
 pub(crate) use share_members::{
-    ShareGroupLock, ShareHeartbeat, describe as describe_share, has_members as has_share_members,
-    heartbeat as share_heartbeat, state as share_state, update_initialized_topics,
+    ShareGroupDescription, ShareGroupLock, ShareHeartbeat, describe as describe_share,
+    has_members as has_share_members, heartbeat as share_heartbeat, state as share_state,
+    update_initialized_topics,
 };
 
 pub(crate) use streams::{
@@ -79,6 +81,10 @@ pub(crate) const TOPIC: &str = "__consumer_offsets";
 pub(crate) struct Groups {
     pub(crate) settings: Rc<Settings>,
     contexts: CoordinatorPartitions<GroupMetadataManager>,
+    /// Held while a regular expression is resolved, which needs a copy of all topic names.
+    regex_turn: Semaphore,
+    /// Taken before `regex_turn` by refreshes, so that at most one is ahead of a joining member.
+    regex_refresh_turn: Semaphore,
 }
 
 impl Groups {
@@ -87,6 +93,8 @@ impl Groups {
         Self {
             settings: Rc::new(Settings::new(config)),
             contexts: CoordinatorPartitions::default(),
+            regex_turn: Semaphore::new(1),
+            regex_refresh_turn: Semaphore::new(1),
         }
     }
 

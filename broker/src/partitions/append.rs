@@ -11,7 +11,7 @@ use runtime::{Nanos, ShardId};
 use storage::Ticket;
 
 use crate::partitions::commit_point::CommitPoint;
-use crate::partitions::decompression::DecompressionBudget;
+use crate::partitions::decompression::{ValidationError, WorkBudget};
 use crate::partitions::partition::{
     Acks, AppendRequest, AppendedBatch, BatchOrigin, LogAppendInfo, Partition, ProduceError,
     is_bulk,
@@ -21,6 +21,10 @@ use crate::shard::latency::trace::{LastFollower, Stage, Trace, WriteTimes};
 use crate::shard::metrics::Count;
 use crate::shard::reply::CrossShardReply;
 
+mod deferred;
+
+/// The cost of appending a batch, apart from its bytes; see [`WorkBudget`].
+const BATCH_COST: usize = 2 << 10;
 /// Upper bound on the wait for replication, regardless of the client's timeout.
 const COMMIT_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 /// Timeout for replicating a batch that the broker itself produces, in milliseconds.
@@ -29,8 +33,8 @@ const INTERNAL_COMMIT_TIMEOUT_MS: i32 = 5_000;
 /// The result of appending one partition's records.
 pub(crate) type PartitionProduceResult = Result<LogAppendInfo, ProduceError>;
 
-/// Records for a partition owned by another shard.
-struct CrossShardBatch {
+/// Records that are appended later, by another shard or by a task of this one.
+struct QueuedBatch {
     slot: usize,
     partition: TopicPartition,
     records: Bytes,
@@ -102,8 +106,15 @@ pub(crate) async fn until_committed(
     batch.settle(shard, shard.world.now() + timeout).await
 }
 
-/// The pending results from another shard, and the slots they belong to.
-type CrossShardResults = (CrossShardReply<(Vec<PartitionProduceResult>, WriteTimes)>, Vec<usize>);
+/// The results of queued batches.
+struct QueuedResults {
+    outcomes: Vec<PartitionProduceResult>,
+    times: WriteTimes,
+    deferred_time: Duration,
+}
+
+/// The pending results of queued batches, and the slots they belong to.
+type PendingResults = (CrossShardReply<QueuedResults>, Vec<usize>);
 
 /// Initial capacity for the partitions of a request.
 const INITIAL_PARTITION_CAPACITY: usize = 4;
@@ -115,8 +126,8 @@ pub(crate) struct PendingProduce {
     origin: BatchOrigin,
     outcomes: Vec<PartitionProduceResult>,
     ticket: Option<Ticket>,
-    undispatched: Vec<(ShardId, Vec<CrossShardBatch>)>,
-    dispatched: Vec<CrossShardResults>,
+    undispatched: Vec<(ShardId, Vec<QueuedBatch>)>,
+    dispatched: Vec<PendingResults>,
     /// Batches waiting for other in-sync replicas.
     uncommitted: Vec<Uncommitted>,
     /// How long to wait for the other replicas.
@@ -125,7 +136,11 @@ pub(crate) struct PendingProduce {
     /// The steps of the partition that finished last.
     times: WriteTimes,
     settled: bool,
-    decompression: DecompressionBudget,
+    budget: WorkBudget,
+    may_defer: bool,
+    /// The size of the buffer that queued batches keep in memory, in bytes.
+    frame_bytes: usize,
+    deferred_time: Duration,
 }
 
 impl Shard {
@@ -139,11 +154,13 @@ impl Shard {
     ) {
         let header = BatchHeader::peek(records).filter(|_| !legacy::is_message_set(records));
         let stamp = header.map(|it| (it.producer_id(), it.base_sequence()));
-        let record = move |shard: &Shard| {
+        let record_now = move |shard: &Rc<Shard>| {
             if let Some(partition) = shard.partition(id) {
                 partition.record_rejection(shard.world.now(), code, stamp);
             }
         };
+        // Appending an earlier batch of the same producer would clear the rejection.
+        let record = move |shard: &Rc<Shard>| drop(shard.after_deferred(id, record_now));
         match self.view.owner(id) {
             Some(owner) if owner != self.id => {
                 drop(self.send(owner, move |it: Rc<Shard>| it.append_in_order(record)));
@@ -155,7 +172,7 @@ impl Shard {
 
 impl PendingProduce {
     /// Creates an empty produce operation.
-    pub(crate) fn new(acks: Acks, origin: BatchOrigin) -> Self {
+    pub(crate) fn new(shard: &Shard, acks: Acks, origin: BatchOrigin) -> Self {
         Self {
             acks,
             origin,
@@ -168,8 +185,18 @@ impl PendingProduce {
             ordered_at: Nanos::ZERO,
             times: WriteTimes::default(),
             settled: false,
-            decompression: DecompressionBudget::default(),
+            budget: WorkBudget::new(shard.config.tuning.inline_cost_max),
+            may_defer: true,
+            frame_bytes: 0,
+            deferred_time: Duration::ZERO,
         }
+    }
+
+    /// Creates a write of a group, share or transaction coordinator. It is never deferred, because
+    /// it must not be appended after the coordinator has loaded its state again.
+    pub(crate) fn of_coordinator(shard: &Shard) -> Self {
+        let budget = WorkBudget::new(usize::MAX);
+        Self { budget, may_defer: false, ..Self::new(shard, Acks::InSync, BatchOrigin::Broker) }
     }
 
     /// Whether the producer learns the outcomes, which it does not with acks=0.
@@ -183,7 +210,7 @@ impl PendingProduce {
         self.timeout = request.min(COMMIT_TIMEOUT_MAX);
     }
 
-    /// Appends `records` to `partition`, or queues them for its owning shard, and uses the next
+    /// Appends `records` to `partition`, or queues them until [`Self::dispatch`], and uses the next
     /// slot for the result. `records` is a slice of `frame`.
     pub(crate) fn append(
         &mut self,
@@ -193,20 +220,53 @@ impl PendingProduce {
         records: &[u8],
     ) {
         let is_bulk = is_bulk(records, frame);
-        match shard.view.owner(partition) {
-            Some(owner) if owner == shard.id => {
-                let memory = is_bulk.then_some(frame);
-                let outcome = self.append_local(shard, partition, records, memory);
-                self.outcomes.push(outcome);
-            }
-            Some(owner) => {
-                // A placeholder that remains only if the owning shard never responds.
-                self.outcomes.push(Err(ErrorCode::NotLeaderOrFollower.into()));
-                let (slot, records) = (self.outcomes.len() - 1, frame.slice_ref(records));
-                self.queue_for_shard(owner, CrossShardBatch { slot, partition, records, is_bulk });
-            }
-            None => self.reject(shard.view.not_served_error(partition).into()),
+        let Some(owner) = shard.view.owner(partition) else {
+            return self.reject(shard.view.not_served_error(partition).into());
+        };
+        let request = self.request(records, is_bulk.then_some(frame));
+        if owner != shard.id || !self.try_append(shard, partition, &request) {
+            self.frame_bytes = frame.len();
+            self.queue(owner, partition, frame.slice_ref(records), is_bulk);
         }
+    }
+
+    const fn request<'a>(&self, records: &'a [u8], memory: Option<&'a Bytes>) -> AppendRequest<'a> {
+        AppendRequest { records, memory, acks: self.acks, origin: self.origin, deferred_at: None }
+    }
+
+    /// Appends or rejects a batch of this shard in the next slot. Returns false if it must be
+    /// deferred instead.
+    #[inline]
+    fn try_append(
+        &mut self,
+        shard: &Shard,
+        id: TopicPartition,
+        request: &AppendRequest<'_>,
+    ) -> bool {
+        let (queue, polled_at) = (shard.append_queue(), shard.world.polled_at());
+        let cost = queue.cost_since(polled_at);
+        if self.may_defer && cost > shard.config.tuning.inline_cost_max {
+            return false;
+        }
+        // The cost of each call also bounds the length of the list that this searches.
+        let follows_deferred = self.undispatched.iter().any(|(owner, batches)| {
+            *owner == shard.id && batches.iter().any(|it| it.partition == id)
+        });
+        let appended =
+            match self.may_defer && (follows_deferred || queue.latest_deferred(id).is_some()) {
+                true => Err(ValidationError::OverCost),
+                false => self.append_local(shard, id, request),
+            };
+        queue.set_cost(
+            polled_at,
+            cost.saturating_add(BATCH_COST).saturating_add(self.budget.take_cost()),
+        );
+        match appended {
+            Ok(info) => self.outcomes.push(Ok(info)),
+            Err(ValidationError::Rejected(error)) => self.reject(error),
+            Err(ValidationError::OverCost) => return false,
+        }
+        true
     }
 
     /// Records an error in the next slot.
@@ -214,29 +274,34 @@ impl PendingProduce {
         self.outcomes.push(Err(api_error));
     }
 
-    /// `memory` is the buffer that holds the records, if the log may keep it instead of copying.
     fn append_local(
         &mut self,
         shard: &Shard,
         id: TopicPartition,
-        records: &[u8],
-        memory: Option<&Bytes>,
-    ) -> PartitionProduceResult {
+        request: &AppendRequest<'_>,
+    ) -> Result<LogAppendInfo, ValidationError> {
         let Some(partition) = shard.partition(id) else {
-            return Err(shard.view.not_served_error(id).into());
+            return Err(ProduceError::from(shard.view.not_served_error(id)).into());
         };
-        let request = AppendRequest { records, memory, acks: self.acks, origin: self.origin };
-        let appended = partition.append(shard, request, &mut self.decompression)?;
-        self.ticket = self.ticket.max(Some(appended.ticket));
-        self.times.target.batch = Some((id, appended.info.base_offset));
-        if let Some(at) = appended.commits_at {
-            // The caller stores this result in the next slot.
-            self.uncommitted.push(Uncommitted { slot: self.outcomes.len(), partition, at });
-        }
-        Ok(appended.info)
+        let appended = partition.append(shard, request, &mut self.budget)?;
+        Ok(self.on_appended(partition, &appended))
     }
 
-    fn queue_for_shard(&mut self, owner: ShardId, batch: CrossShardBatch) {
+    /// The caller must store the result in the next slot.
+    #[inline]
+    fn on_appended(&mut self, partition: Rc<Partition>, appended: &AppendedBatch) -> LogAppendInfo {
+        self.ticket = self.ticket.max(Some(appended.ticket));
+        self.times.target.batch = Some((partition.id, appended.info.base_offset));
+        if let Some(at) = appended.commits_at {
+            self.uncommitted.push(Uncommitted { slot: self.outcomes.len(), partition, at });
+        }
+        appended.info
+    }
+
+    fn queue(&mut self, owner: ShardId, partition: TopicPartition, records: Bytes, is_bulk: bool) {
+        let batch = QueuedBatch { slot: self.outcomes.len(), partition, records, is_bulk };
+        // A placeholder that remains only if the owning shard never responds.
+        self.outcomes.push(Err(ErrorCode::NotLeaderOrFollower.into()));
         match self.undispatched.iter_mut().find(|(shard, _)| *shard == owner) {
             Some((_, batches)) => batches.push(batch),
             None => self.undispatched.push((owner, vec![batch])),
@@ -249,51 +314,78 @@ impl PendingProduce {
         self.ordered_at = shard.world.now();
         (self.times.target.shard, self.times.appended) = (shard.id, self.ordered_at);
         for (owner, batches) in std::mem::take(&mut self.undispatched) {
+            if owner == shard.id {
+                self.append_later(shard, batches);
+                continue;
+            }
             let slots = batches.iter().map(|batch| batch.slot).collect();
-            let (acks, origin, timeout) = (self.acks, self.origin, self.timeout);
+            let Self { acks, origin, timeout, frame_bytes, .. } = *self;
             let response = shard.send(owner, move |shard: Rc<Shard>| {
                 let appended = shard.append_in_order(move |shard| {
                     // Boxed, because the futures below would hold several copies.
-                    let mut produce = Box::new(Self { timeout, ..Self::new(acks, origin) });
+                    let mut produce =
+                        Box::new(Self { timeout, frame_bytes, ..Self::new(shard, acks, origin) });
                     produce.append_from_other_shard(shard, batches);
                     produce
                 });
                 async move {
                     let mut produce = appended.await;
                     if acks != Acks::None {
-                        produce.settle(&shard).await;
+                        produce.settle_local(&shard).await;
+                    }
+                    if produce.has_queued_batches() {
+                        Box::pin(produce.settle_queued(&shard)).await;
                     }
                     if shard.store.is_disk_full() {
                         // Slow down the client's retries.
                         shard.wait_for_capacity().await;
                     }
-                    (produce.outcomes, produce.times)
+                    produce.into_results()
                 }
             });
             self.dispatched.push((response, slots));
         }
     }
 
-    fn append_from_other_shard(&mut self, shard: &Shard, batches: Vec<CrossShardBatch>) {
+    fn append_from_other_shard(&mut self, shard: &Rc<Shard>, batches: Vec<QueuedBatch>) {
         (self.times.target.shard, self.times.began) = (shard.id, shard.world.now());
-        for CrossShardBatch { partition, records, is_bulk, .. } in batches {
-            let outcome =
-                self.append_local(shard, partition, &records, is_bulk.then_some(&records));
-            self.outcomes.push(outcome);
+        for QueuedBatch { partition, records, is_bulk, .. } in batches {
+            let request = self.request(&records, is_bulk.then_some(&records));
+            if !self.try_append(shard, partition, &request) {
+                self.queue(shard.id, partition, records, is_bulk);
+            }
         }
         self.times.appended = shard.world.now();
+        if let Some((_, deferred)) = self.undispatched.pop() {
+            self.append_later(shard, deferred);
+        }
     }
 
-    /// Whether results from other shards are outstanding.
-    pub(crate) fn awaits_other_shards(&self) -> bool {
+    fn into_results(self) -> QueuedResults {
+        let Self { outcomes, times, deferred_time, .. } = self;
+        QueuedResults { outcomes, times, deferred_time }
+    }
+
+    /// Whether results from other shards, or of deferred batches, are outstanding.
+    pub(crate) fn has_queued_batches(&self) -> bool {
         !self.dispatched.is_empty()
     }
 
-    /// Waits for the results from other shards. With acks=0 these do not wait for the disk.
-    pub(crate) async fn settle_other_shards(&mut self, shard: &Shard) {
+    /// The memory that the queued batches may hold, in bytes.
+    pub(crate) const fn queued_bytes(&self) -> usize {
+        self.frame_bytes
+    }
+
+    /// The processing time of the deferred batches. Final once settled.
+    pub(crate) const fn deferred_time(&self) -> Duration {
+        self.deferred_time
+    }
+
+    /// Waits for the results of the queued batches. With acks=0 these do not wait for the disk.
+    pub(crate) async fn settle_queued(&mut self, shard: &Shard) {
         let mut has_waited = false;
         for (mut response, slots) in std::mem::take(&mut self.dispatched) {
-            let (outcomes, times) = match response.try_take() {
+            let QueuedResults { outcomes, times, deferred_time } = match response.try_take() {
                 Some(value) => value,
                 None => {
                     has_waited = true;
@@ -302,6 +394,7 @@ impl PendingProduce {
                     value
                 }
             };
+            self.deferred_time += deferred_time;
             if times.finished() >= self.times.finished() {
                 // A result that was ready before this call has waited for earlier responses.
                 let returned = if has_waited { shard.world.now() } else { Nanos::ZERO };
@@ -326,6 +419,16 @@ impl PendingProduce {
         if self.settled {
             return;
         }
+        self.settle_local(shard).await;
+        if self.has_queued_batches() {
+            self.settle_queued(shard).await;
+        }
+        self.settled = true;
+        self.count_errors(shard);
+    }
+
+    /// Like [`Self::settle`], for the batches that were not queued.
+    async fn settle_local(&mut self, shard: &Shard) {
         if let Some(ticket) = self.ticket
             && !CommitPoint::is_reached(&shard.store, ticket)
             && CommitPoint::reached(&shard.store, ticket).await.is_err()
@@ -338,11 +441,6 @@ impl PendingProduce {
         if !self.uncommitted.is_empty() {
             self.settle_replication(shard).await;
         }
-        if self.awaits_other_shards() {
-            self.settle_other_shards(shard).await;
-        }
-        self.settled = true;
-        self.count_errors(shard);
     }
 
     /// Waits until the other in-sync replicas have the batches, or the request times out.
@@ -419,7 +517,7 @@ pub(crate) async fn append_internal(
         return shard.network.peers.produce(shard, leader, partition, batch).await;
     }
     shard.wait_for_capacity().await;
-    let mut produce = PendingProduce::new(Acks::InSync, BatchOrigin::Broker);
+    let mut produce = PendingProduce::new(shard, Acks::InSync, BatchOrigin::Broker);
     produce.set_timeout(INTERNAL_COMMIT_TIMEOUT_MS);
     produce.append(shard, partition, &batch, &batch);
     produce.dispatch(shard);

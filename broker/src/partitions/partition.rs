@@ -8,23 +8,19 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use metadata::config::{TimestampType, TopicConfig};
-use protocol::batch::compress::{DecompressError, check_framing};
-use protocol::batch::records::{Records, largest_record};
-use protocol::batch::{
-    BatchError, BatchHeader, CheckedBatch, Compression, RawBatch, RecordError, RecordFault,
-};
+use metadata::config::TopicConfig;
+use protocol::batch::{BatchHeader, CheckedBatch, OwnedBatch, RecordError};
 use protocol::mutation::{self, Bug};
 use protocol::native::PAYLOAD_BYTES_MAX;
 use protocol::{ErrorCode, LeaderEpoch, TopicPartition};
-use runtime::Nanos;
 use runtime::sync::Notify;
+use runtime::{BlockingPanicked, Nanos};
 use storage::{AppendContext, AppendError, AppendOrigin, Log, Ticket};
 
-use crate::partitions::decompression::DecompressionBudget;
+use crate::partitions::decompression::{ValidationError, WorkBudget};
 use crate::partitions::read::check_epoch;
 use crate::partitions::read::visible::VisibleLog;
-use crate::partitions::recompress::recompress;
+use crate::partitions::validation::{BatchRules, ValidBatch, validate};
 use crate::shard::Shard;
 use crate::shard::metrics::Count;
 use crate::shard::metrics::traffic::PartitionTraffic;
@@ -71,7 +67,10 @@ pub(crate) enum BatchOrigin {
     /// A client.
     Client,
     /// A client with a transactional id, whose transaction includes this partition.
-    Transaction,
+    Transaction {
+        /// When the broker read the request.
+        arrived: Nanos,
+    },
     /// The broker itself, writing to an internal topic.
     Broker,
 }
@@ -117,6 +116,12 @@ impl From<ErrorCode> for ProduceError {
     }
 }
 
+impl From<BlockingPanicked> for ProduceError {
+    fn from(error: BlockingPanicked) -> Self {
+        Self::new(ErrorCode::UnknownServerError, error.to_string())
+    }
+}
+
 /// Returns true if `records` make up about three quarters of `frame` or more, so that the log may
 /// keep the whole frame instead of copying them.
 pub(crate) const fn is_bulk(records: &[u8], frame: &[u8]) -> bool {
@@ -155,13 +160,8 @@ pub(crate) struct AppendRequest<'a> {
     pub(crate) memory: Option<&'a Bytes>,
     pub(crate) acks: Acks,
     pub(crate) origin: BatchOrigin,
-}
-
-/// A batch in the form in which the log stores it.
-struct ValidBatch<'a> {
-    batch: CheckedBatch<'a>,
-    /// The records' maximum timestamp in Unix milliseconds, if it must replace the header's.
-    max_timestamp: Option<i64>,
+    /// When the batch reached this shard, if it has waited since.
+    pub(crate) deferred_at: Option<Nanos>,
 }
 
 /// A batch that has its offset but may not be durable yet.
@@ -202,7 +202,12 @@ impl Partition {
     }
 
     /// Rejects a batch with a retriable error and records the rejection.
-    fn reject_retriable(&self, now: Nanos, code: ErrorCode, records: &[u8]) -> ProduceError {
+    pub(super) fn reject_retriable(
+        &self,
+        now: Nanos,
+        code: ErrorCode,
+        records: &[u8],
+    ) -> ProduceError {
         let header = BatchHeader::peek(records);
         let stamp = header.map(|it| (it.producer_id(), it.base_sequence()));
         self.record_rejection(now, code, stamp);
@@ -217,8 +222,8 @@ impl Partition {
 
     /// Returns the error for a sequence gap: retriable if the missing batch may have been rejected
     /// recently, otherwise the log's own error.
-    fn sequence_gap_error(&self, now: Nanos, error: &AppendError) -> ProduceError {
-        self.rejections.code(now).map_or_else(|| append_error(error), ProduceError::from)
+    fn sequence_gap_error(&self, arrived: Nanos, error: &AppendError) -> ProduceError {
+        self.rejections.code(arrived).map_or_else(|| append_error(error), ProduceError::from)
     }
 
     /// Rejects a batch that may have overtaken another when its producer is unknown to the log,
@@ -268,27 +273,35 @@ impl Partition {
     }
 
     /// Admits, validates and appends a batch.
+    ///
+    /// # Errors
+    /// The batch is rejected, or `budget` does not cover its validation and nothing has changed.
     pub(crate) fn append(
         &self,
         shard: &Shard,
-        mut request: AppendRequest<'_>,
-        budget: &mut DecompressionBudget,
-    ) -> Result<AppendedBatch, ProduceError> {
-        self.admit(shard, &request, budget)?;
+        request: &AppendRequest<'_>,
+        budget: &mut WorkBudget,
+    ) -> Result<AppendedBatch, ValidationError> {
+        self.admit(shard, request, budget)?;
         if mutation::on(Bug::ExtraRecordCopy) {
             std::hint::black_box(request.records.to_vec());
         }
-        let mut recompressed = None;
-        let valid = self.validate(shard, &mut request, budget, &mut recompressed)?;
-        self.append_valid(shard, &request, &valid)
+        let valid = validate(request.records, &self.batch_rules(shard), budget)?;
+        Ok(self.append_valid(shard, request, &valid)?)
+    }
+
+    /// What the topic currently requires of a batch.
+    pub(crate) fn batch_rules(&self, shard: &Shard) -> BatchRules {
+        BatchRules::of(shard, &self.config.borrow(), self.is_internal)
     }
 
     /// Checks whether the partition accepts the request now, without parsing its records.
-    fn admit(
+    #[inline]
+    pub(super) fn admit(
         &self,
         shard: &Shard,
         request: &AppendRequest<'_>,
-        budget: &DecompressionBudget,
+        budget: &WorkBudget,
     ) -> Result<(), ProduceError> {
         let retriable = |code, message| {
             Err(ProduceError {
@@ -318,47 +331,26 @@ impl Partition {
         Ok(())
     }
 
-    /// Checks the batch and its producer. If the topic requires another codec, the result is in
-    /// `recompressed` and no longer in the request's memory.
-    fn validate<'a: 'b, 'b>(
-        &self,
-        shard: &Shard,
-        request: &mut AppendRequest<'a>,
-        budget: &mut DecompressionBudget,
-        recompressed: &'b mut Option<Vec<u8>>,
-    ) -> Result<ValidBatch<'b>, ProduceError> {
-        let (config, bytes) = (self.config.borrow(), request.records.len());
-        let (mut batch, mut max_timestamp) =
-            validate_batch(request.records, RecordChecks::of(shard, &config), budget)?;
-        if batch.is_transactional() {
-            self.check_transaction(shard, &batch, request.origin)?;
-        }
-        if let Some((codec, level)) = settings::codec(&config)
-            && codec != batch.compression()
-        {
-            // As in Kafka, the limit applies both before and after the compression.
-            let bytes_max = settings::log_config(&config).max_message_bytes;
-            if bytes > bytes_max && !self.is_internal {
-                return Err(append_error(&AppendError::TooLarge { bytes, bytes_max }));
-            }
-            let (records, actual_max) = recompress(&batch, codec, level, budget)?;
-            shard.world.simulate_work(bytes);
-            (request.memory, max_timestamp) = (None, Some(actual_max));
-            let records = RawBatch(recompressed.insert(records));
-            batch = records.check_produced().map_err(|error| batch_error(&error))?;
-        }
-        self.check_unknown_producer(shard, &batch)?;
-        Ok(ValidBatch { batch, max_timestamp })
-    }
-
-    /// Appends the batch to the log, which assigns its offsets.
-    fn append_valid(
+    /// Checks the batch's producer and appends the batch to the log, which assigns its offsets.
+    /// The caller must not wait between [`Self::admit`] and this call.
+    #[inline]
+    pub(super) fn append_valid(
         &self,
         shard: &Shard,
         request: &AppendRequest<'_>,
-        ValidBatch { batch, max_timestamp }: &ValidBatch<'_>,
+        ValidBatch { received, recompressed, max_timestamp }: &ValidBatch<CheckedBatch<'_>>,
     ) -> Result<AppendedBatch, ProduceError> {
-        let AppendRequest { records, memory, acks, .. } = *request;
+        let AppendRequest { records, mut memory, acks, origin, deferred_at } = *request;
+        let recompressed = recompressed.as_ref().map(OwnedBatch::get);
+        if recompressed.is_some() {
+            shard.world.simulate_work(records.len());
+            memory = None;
+        }
+        let batch = recompressed.as_ref().unwrap_or(received);
+        if batch.is_transactional() {
+            self.check_transaction(shard, batch, origin)?;
+        }
+        self.check_unknown_producer(shard, batch)?;
         let context = AppendContext {
             epoch: self.epoch(),
             now_ms: shard.world.wall_ms(),
@@ -367,9 +359,8 @@ impl Partition {
         };
         let appended =
             self.log.append_received(batch, context, memory).map_err(|error| match error {
-                AppendError::OutOfOrderSequence { .. } => {
-                    self.sequence_gap_error(shard.world.now(), &error)
-                }
+                AppendError::OutOfOrderSequence { .. } => self
+                    .sequence_gap_error(deferred_at.unwrap_or_else(|| shard.world.now()), &error),
                 AppendError::SequenceReused => self.reject_reused_sequence(shard, batch),
                 AppendError::Full => {
                     let code = ErrorCode::KafkaStorageError;
@@ -412,110 +403,8 @@ impl Partition {
     }
 }
 
-/// Per-record checks, for which a compressed batch must be decompressed.
-#[derive(Debug, Clone, Copy)]
-struct RecordChecks {
-    /// The records must be well-formed and agree with the header.
-    structure: bool,
-    /// Every record must have a key.
-    keys: bool,
-    /// Maximum size of a decompressed record, in bytes.
-    bytes_max: Option<u32>,
-    /// The oldest accepted timestamp, in milliseconds since the Unix epoch. The log checks only the
-    /// timestamps in the batch header.
-    timestamp_min: Option<i64>,
-}
-
-impl RecordChecks {
-    fn of(shard: &Shard, config: &TopicConfig) -> Self {
-        let limits_age = config.timestamp_type == TimestampType::CreateTime
-            && config.timestamp_before_max_ms < i64::MAX.unsigned_abs();
-        Self {
-            structure: shard.config.limits.validate_compressed,
-            keys: config.cleanup.compact,
-            bytes_max: config.decompressed_record_max,
-            timestamp_min: limits_age.then(|| {
-                shard.world.wall_ms().saturating_sub_unsigned(config.timestamp_before_max_ms)
-            }),
-        }
-    }
-}
-
-/// Validates produced records: exactly one complete batch that Kafka would also accept, whose
-/// records pass `checks`. Also returns the actual maximum timestamp if the records were inspected
-/// and the header's value is wrong.
-fn validate_batch<'a>(
-    records: &'a [u8],
-    checks: RecordChecks,
-    budget: &mut DecompressionBudget,
-) -> Result<(CheckedBatch<'a>, Option<i64>), ProduceError> {
-    if records.is_empty() {
-        return Err(ProduceError::new(ErrorCode::InvalidRecord, "there is no record batch"));
-    }
-    let (batch, rest) = RawBatch::split_first(records).map_err(|error| batch_error(&error))?;
-    if !rest.is_empty() {
-        let text = "a produce request carries exactly one record batch per partition";
-        return Err(ProduceError::new(ErrorCode::InvalidRecord, text));
-    }
-    let batch = batch.check_produced().map_err(|error| batch_error(&error))?;
-    let decompressed;
-    let (walk, section) = if batch.compression() == Compression::None {
-        (batch.walk(), batch.record_bytes())
-    } else {
-        let compressed = batch.record_bytes();
-        let corrupt = |error: DecompressError| ProduceError::new(error.code(), error.to_string());
-        // The compression framing must be readable by every consumer.
-        check_framing(batch.compression(), compressed).map_err(corrupt)?;
-        let needs_records = checks.structure
-            || checks.keys
-            || checks.bytes_max.is_some()
-            || checks.timestamp_min.is_some();
-        // Older sarama versions leave the max timestamp at -1. A wrong value that is not below
-        // the first timestamp could only be detected by decompressing every batch.
-        let first_timestamp = batch.header().base_timestamp();
-        if !needs_records && batch.max_timestamp() >= first_timestamp.max(0) {
-            return Ok((batch, None));
-        }
-        decompressed = budget.decompress(&batch).map_err(corrupt)?;
-        let walk = batch.walk_decompressed(&decompressed);
-        if walk.is_ok()
-            && let Some(max_bytes) = checks.bytes_max
-            && largest_record(&decompressed) > max_bytes
-        {
-            // Kafka returns this error without a message, too.
-            return Err(ErrorCode::InvalidRecord.into());
-        }
-        (walk, &decompressed[..])
-    };
-    let walk = walk.map_err(|error| ProduceError::of_records(&[error]))?;
-    if checks.keys && walk.first_null_key.is_some() {
-        return Err(null_key_error(Records::new(batch.header(), section)));
-    }
-    let timestamp = walk.min_timestamp;
-    if timestamp != -1 && checks.timestamp_min.is_some_and(|oldest| timestamp < oldest) {
-        return Err(append_error(&AppendError::InvalidTimestamp { timestamp }));
-    }
-    let corrected = (walk.max_timestamp != batch.max_timestamp()).then_some(walk.max_timestamp);
-    Ok((batch, corrected))
-}
-
-/// Maximum number of record errors in one response. The client treats the rest of the batch as
-/// rejected anyway.
-const RECORD_ERRORS_MAX: usize = 1_000;
-
-/// Builds the error for records without a key, which a compacted topic requires.
-fn null_key_error(records: Records<'_>) -> ProduceError {
-    let nulls = (0..).zip(records).filter(|(_, it)| it.is_ok_and(|record| record.key.is_none()));
-    let errors = nulls.map(|(index, _)| RecordError { index, fault: RecordFault::NoKey });
-    ProduceError::of_records(&errors.take(RECORD_ERRORS_MAX).collect::<Vec<_>>())
-}
-
-fn batch_error(error: &BatchError) -> ProduceError {
-    ProduceError::new(error.code(), error.to_string())
-}
-
 /// Maps an append error to the error that Kafka would return.
-fn append_error(error: &AppendError) -> ProduceError {
+pub(super) fn append_error(error: &AppendError) -> ProduceError {
     let code = match error {
         AppendError::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
         // Clients with KIP-360 then abort and bump their epoch. OUT_OF_ORDER_SEQUENCE_NUMBER would

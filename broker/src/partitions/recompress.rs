@@ -3,38 +3,31 @@
 //! Offsets, timestamps and producer fields are preserved; attributes, length and checksum are
 //! rewritten.
 
+use bytes::Bytes;
 use protocol::ErrorCode;
 use protocol::batch::compress::compress;
 use protocol::batch::{
     Attributes, CRC_AT, CRC_COVERS_FROM, CheckedBatch, Compression, HEADER_BYTES, LENGTH_AT,
-    LENGTH_COVERS_FROM,
+    LENGTH_COVERS_FROM, OwnedBatch, RawBatch,
 };
 use protocol::crc::crc32c;
 
-use crate::partitions::decompression::DecompressionBudget;
 use crate::partitions::partition::ProduceError;
+use crate::partitions::validation::batch_error;
 
 /// Byte position of the attributes field in a batch.
 const ATTRIBUTES_AT: usize = CRC_COVERS_FROM;
 
-/// Returns the batch compressed with `codec`, after validating its records. Also returns the
-/// records' largest timestamp, which the header may misstate.
+/// Returns `batch`, whose uncompressed record section is `records`, compressed with `codec`.
 pub(crate) fn recompress(
     batch: &CheckedBatch<'_>,
+    records: &[u8],
     codec: Compression,
     level: Option<i32>,
-    budget: &mut DecompressionBudget,
-) -> Result<(Vec<u8>, i64), ProduceError> {
-    let records = budget
-        .decompress(batch)
-        .map_err(|error| ProduceError::new(error.code(), error.to_string()))?;
-    let walk = batch
-        .walk_decompressed(&records)
-        .map_err(|error| ProduceError::new(ErrorCode::InvalidRecord, error.to_string()))?;
-
+) -> Result<OwnedBatch, ProduceError> {
     let mut out = Vec::with_capacity(HEADER_BYTES + records.len());
     out.extend_from_slice(&batch.bytes()[..HEADER_BYTES]);
-    compress(codec, &records, level, &mut out)
+    compress(codec, records, level, &mut out)
         .map_err(|error| ProduceError::new(ErrorCode::CorruptMessage, error.to_string()))?;
 
     let length = i32::try_from(out.len() - LENGTH_COVERS_FROM)
@@ -45,12 +38,13 @@ pub(crate) fn recompress(
     out[ATTRIBUTES_AT..ATTRIBUTES_AT + 2].copy_from_slice(&attributes.to_be_bytes());
     let crc = crc32c(&out[CRC_COVERS_FROM..]);
     out[CRC_AT..CRC_COVERS_FROM].copy_from_slice(&crc.to_be_bytes());
-    Ok((out, walk.max_timestamp))
+    let out = Bytes::from(out);
+    let checked = RawBatch(&out).check_produced().map_err(|error| batch_error(&error))?;
+    Ok(OwnedBatch::new(&checked, &out))
 }
 
 #[cfg(test)]
 mod tests {
-    use protocol::batch::RawBatch;
     use protocol::batch::builder::BatchBuilder;
     use protocol::batch::compress::decompress;
 
@@ -74,14 +68,13 @@ mod tests {
             builder.build(&mut bytes).unwrap();
             let batch = RawBatch(&bytes).check_produced().unwrap();
             for to in codecs {
-                let (changed, _) =
-                    recompress(&batch, to, None, &mut DecompressionBudget::default()).unwrap();
-                let changed = RawBatch(&changed).check_produced().unwrap();
-                assert_eq!(changed.compression(), to, "{from:?}");
                 let records = |batch: &CheckedBatch<'_>| {
                     let packed = batch.record_bytes();
                     decompress(batch.compression(), packed, 1 << 20).unwrap()
                 };
+                let changed = recompress(&batch, &records(&batch), to, None).unwrap();
+                let changed = changed.get();
+                assert_eq!(changed.compression(), to, "{from:?}");
                 assert_eq!(records(&changed), records(&batch), "{from:?} {to:?}");
             }
         }

@@ -3,7 +3,7 @@
 use std::future::Future;
 use std::rc::Rc;
 
-use metadata::Image;
+use metadata::{Image, Topic};
 use protocol::{ErrorCode, PartitionIndex, TopicPartition};
 use runtime::ShardId;
 
@@ -12,7 +12,12 @@ use crate::shard::Shard;
 
 /// Resolves a topic name and partition index to a partition.
 pub(crate) fn find(image: &Image, topic: &str, index: i32) -> Option<TopicPartition> {
-    let topic = image.topic_by_name(topic)?;
+    find_in(image.topic_by_name(topic), index)
+}
+
+/// Like [`find`], for a topic that the caller has looked up once for all its partitions.
+pub(crate) fn find_in(topic: Option<&Rc<Topic>>, index: i32) -> Option<TopicPartition> {
+    let topic = topic?;
     let index = PartitionIndex::new(index)?;
     topic.partition(index)?;
     Some(TopicPartition { topic: topic.id, index })
@@ -58,6 +63,8 @@ where
     let mut results = Vec::with_capacity(queries.len());
     let mut by_owner: Vec<ShardQueries<Q>> = Vec::new();
     for (slot, (partition, query)) in queries.into_iter().enumerate() {
+        // The owner checks again that it has the partition.
+        shard.world.yield_after(slot).await;
         let absent = partition
             .map_or(ErrorCode::UnknownTopicOrPartition, |id| shard.view.not_served_error(id));
         results.push(Err(absent));
@@ -106,9 +113,13 @@ where
     W: Fn(Rc<Shard>, TopicPartition, Q) -> F,
     F: Future<Output = Result<A, ErrorCode>>,
 {
-    let mut results = Vec::with_capacity(shard_queries.len());
+    let count = shard_queries.len();
+    let mut results = Vec::with_capacity(count);
     for (id, query) in shard_queries {
         results.push(handler(Rc::clone(&shard), id, query).await);
+        if results.len() < count {
+            shard.world.yield_if_needed().await;
+        }
     }
     results
 }

@@ -16,9 +16,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use metadata::control::{Command, CommandError, Reply};
 use metadata::remote::{RemoteLog, RemoteLogChange, RemoteSegment};
-use protocol::{ErrorCode, LeaderEpoch, Offset, RawBatch, TopicPartition};
+use protocol::{ErrorCode, LeaderEpoch, Offset, TopicPartition};
 use runtime::TaskClass;
-use storage::{AbortedTransaction, Log, ReadLimit, first_record_at_or_after};
+use storage::{AbortedTransaction, Log, ReadLimit, TimeSearch};
 
 use crate::partitions::partition::Partition;
 use crate::shard::tiering::Activity;
@@ -140,17 +140,17 @@ pub(crate) async fn offset_for_time(
             let index = load::wait(tiering, || load::index(tiering, id, segment)).await?;
             let blocks = index.blocks.iter().enumerate();
             let from = start.max(segment.name.base);
+            let search =
+                TimeSearch { world: &shard.world, tuning: &shard.config.tuning, timestamp, from };
             for (number, _) in blocks.filter(|(_, b)| b.end > from && b.max_timestamp >= timestamp)
             {
                 let block = load::wait(tiering, || load::block(tiering, &index, number)).await?;
                 load::set_drained(tiering, &index, number, true);
                 let later = batches(&block.bytes, 0).filter(|it| it.next > from);
-                let found = later.filter(|it| it.max_timestamp >= timestamp).find_map(|it| {
-                    let batch = RawBatch(&block.bytes[it.bytes]).check().ok()?;
-                    first_record_at_or_after(&batch, timestamp, from)
-                });
-                if let Some(found) = found {
-                    return Ok(Some((found.offset, found.timestamp)));
+                for batch in later.filter(|it| it.max_timestamp >= timestamp) {
+                    if let Some(found) = search.in_batch(&block.bytes[batch.bytes]).await {
+                        return Ok(Some((found.offset, found.timestamp)));
+                    }
                 }
             }
         }

@@ -121,7 +121,31 @@ pub(crate) fn changed<'a>(
     what: &str,
     outcomes: impl Iterator<Item = (&'a str, ErrorCode)>,
 ) {
-    let ChangeSummary { done, failed } = summarize(outcomes);
+    log_summary(shard, caller, what, summarize(outcomes));
+}
+
+/// Like [`changed`], for a request that can have thousands of names. Yields as needed.
+pub(crate) async fn changed_many<'a>(
+    shard: &Shard,
+    caller: &Caller,
+    what: &str,
+    outcomes: impl Iterator<Item = (&'a str, ErrorCode)>,
+) {
+    let mut names = ChangedNames::default();
+    for (count, (name, code)) in outcomes.enumerate() {
+        names.add(name, code);
+        shard.world.yield_after(count).await;
+    }
+    for (count, line) in names.done_lines().enumerate() {
+        log_summary(shard, caller, what, ChangeSummary { done: vec![line], failed: None });
+        shard.world.yield_after(count).await;
+    }
+    let failed = names.failed_line();
+    log_summary(shard, caller, what, ChangeSummary { done: Vec::new(), failed });
+}
+
+fn log_summary(shard: &Shard, caller: &Caller, what: &str, summary: ChangeSummary) {
+    let ChangeSummary { done, failed } = summary;
     let (principal, host) = (&caller.principal, caller.peer.ip());
     let fields = |names: &str, dropped: u64| {
         let principal = principal.to_string();
@@ -160,25 +184,44 @@ struct ChangeSummary {
 /// Summarizes the outcomes, listing each name once however many of its partitions the request
 /// contains.
 fn summarize<'a>(outcomes: impl Iterator<Item = (&'a str, ErrorCode)>) -> ChangeSummary {
-    let (mut done, mut failed) = (BTreeSet::new(), BTreeMap::new());
-    for (name, code) in outcomes {
+    let mut names = ChangedNames::default();
+    outcomes.for_each(|(name, code)| names.add(name, code));
+    ChangeSummary { done: names.done_lines().collect(), failed: names.failed_line() }
+}
+
+/// The distinct names of one change request.
+#[derive(Default)]
+struct ChangedNames<'a> {
+    done: BTreeSet<&'a str>,
+    failed: BTreeMap<&'a str, ErrorCode>,
+}
+
+impl<'a> ChangedNames<'a> {
+    fn add(&mut self, name: &'a str, code: ErrorCode) {
         if code.is_error() {
-            failed.entry(name).or_insert(code);
+            self.failed.entry(name).or_insert(code);
         } else {
-            done.insert(truncate_name(name));
+            self.done.insert(truncate_name(name));
         }
     }
-    let done: Vec<&str> = done.into_iter().collect();
-    let first = failed.iter().take(NAMES_MAX);
-    let first: Vec<_> =
-        first.map(|(name, code)| format!("{}: {code}", truncate_name(name))).collect();
-    let more = match failed.len() - first.len() {
-        0 => String::new(),
-        more => format!(" and {more} more"),
-    };
-    ChangeSummary {
-        done: done.chunks(NAMES_MAX).map(|names| names.join(", ")).collect(),
-        failed: (!first.is_empty()).then(|| first.join(", ") + &more),
+
+    fn done_lines(&self) -> impl Iterator<Item = String> {
+        let mut done = self.done.iter().copied();
+        std::iter::from_fn(move || {
+            let names: Vec<&str> = done.by_ref().take(NAMES_MAX).collect();
+            (!names.is_empty()).then(|| names.join(", "))
+        })
+    }
+
+    fn failed_line(&self) -> Option<String> {
+        let first = self.failed.iter().take(NAMES_MAX);
+        let first: Vec<_> =
+            first.map(|(name, code)| format!("{}: {code}", truncate_name(name))).collect();
+        let more = match self.failed.len() - first.len() {
+            0 => String::new(),
+            more => format!(" and {more} more"),
+        };
+        (!first.is_empty()).then(|| first.join(", ") + &more)
     }
 }
 

@@ -123,19 +123,23 @@ impl Authorizer {
     }
 
     /// Returns the topics in `names` on which `operation` is denied, whether or not they exist.
-    pub(crate) fn unauthorized_topics<'a>(
+    pub(crate) async fn unauthorized_topics<'a>(
         &self,
         operation: Operation,
         image: &Image,
         names: impl Iterator<Item = &'a str>,
     ) -> BTreeSet<&'a str> {
-        if self.0.is_none() {
-            return BTreeSet::new();
+        let Some(checked) = &self.0 else { return BTreeSet::new() };
+        let (mut seen, mut denied) = (BTreeSet::new(), BTreeSet::new());
+        for (count, name) in names.enumerate() {
+            if seen.insert(name)
+                && !self.authorize_topic_name(operation, name, image.topic_by_name(name))
+            {
+                denied.insert(name);
+            }
+            checked.shard.world.yield_after(count).await;
         }
-        let distinct: BTreeSet<&str> = names.collect();
-        let allowed =
-            |name: &&str| self.authorize_topic_name(operation, name, image.topic_by_name(name));
-        distinct.into_iter().filter(|name| !allowed(name)).collect()
+        denied
     }
 
     /// Authorizes an operation on a resource. A denial is counted and audited.
@@ -317,38 +321,41 @@ pub(crate) async fn create_allowed(
     if authorizer.is_enabled() && topics::is_auto_create_enabled(shard, &shard.view.image()) {
         let has_cluster_permission =
             authorizer.is_allowed(Operation::Create, ResourceType::Cluster, CLUSTER);
-        names.retain(|name| {
+        for (count, name) in std::mem::take(&mut names).into_iter().enumerate() {
+            shard.world.yield_after(count).await;
             if !authorizer.is_allowed(Operation::Describe, ResourceType::Topic, name) {
-                return false;
+                continue;
             }
-            let allowed = has_cluster_permission
-                || authorizer.authorize(Operation::Create, ResourceType::Topic, name);
-            if !allowed {
-                failed.insert((*name).to_owned(), denied_code(ResourceType::Topic));
+            if has_cluster_permission
+                || authorizer.authorize(Operation::Create, ResourceType::Topic, name)
+            {
+                names.insert(name);
+            } else {
+                failed.insert(name.to_owned(), denied_code(ResourceType::Topic));
             }
-            allowed
-        });
+        }
     }
     names.retain(|name| shard.view.image().topic_id(name).is_none());
     if client_quotas.is_some_and(|it| it.check_mutation_quota(shard.world.now()).is_err()) {
         // Over the mutation quota: the topics are reported as unknown, and the client retries.
         return failed;
     }
-    failed.extend(create_missing(shard, &names).await);
+    failed.append(&mut create_missing(shard, &names).await);
     let image = shard.view.image();
-    names.retain(|name| image.topic_id(name).is_some() && !failed.contains_key(*name));
+    let (mut created, mut partitions) = (Vec::new(), 0);
+    for (count, name) in names.into_iter().enumerate() {
+        if let Some(topic) = image.topic_by_name(name).filter(|_| !failed.contains_key(name)) {
+            created.push((name, ErrorCode::None));
+            partitions += topic.partitions.len();
+        }
+        shard.world.yield_after(count).await;
+    }
+    drop(image);
     if let Some(client_quotas) = client_quotas {
-        let created = names.iter().filter_map(|name| image.topic_by_name(name));
-        client_quotas
-            .charge_mutations(shard.world.now(), created.map(|it| it.partitions.len()).sum());
+        client_quotas.charge_mutations(shard.world.now(), partitions);
     }
     if let Some(AclContext { caller, .. }) = &authorizer.0 {
-        audit::changed(
-            shard,
-            caller,
-            "Metadata",
-            names.iter().map(|name| (*name, ErrorCode::None)),
-        );
+        audit::changed_many(shard, caller, "Metadata", created.into_iter()).await;
     }
     failed
 }

@@ -179,7 +179,8 @@ impl ClientQuotas {
         self.charge_time(now, now.since(since));
     }
 
-    fn charge_time(&self, now: Nanos, time: Duration) {
+    /// Charges processing time to the request-time quota.
+    pub(crate) fn charge_time(&self, now: Nanos, time: Duration) {
         if let Some(budget) = &self.request_budget {
             let wait = budget.charge_with_bounded_debt(now, time.as_secs_f64());
             self.throttle(QuotaKey::RequestPercentage, wait.min(REQUEST_THROTTLE_MAX));

@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use futures_lite::future::or;
+use metadata::record::MemberKey;
 use protocol::frame::{self, FrameError};
 use runtime::recorder::Span;
 use runtime::sync::Notify;
@@ -53,6 +54,9 @@ pub(crate) mod stats;
 pub(crate) mod tracer;
 mod unacknowledged;
 mod writer;
+
+/// How long a connection handles requests that have already arrived before it yields.
+const PIPELINE_TIME_MAX: Duration = Duration::from_millis(2);
 
 /// State shared by a connection's reader and writer tasks.
 pub(crate) struct Connection {
@@ -88,8 +92,8 @@ pub(crate) struct Connection {
     pub(crate) native_client_id: OnceCell<Box<str>>,
     /// The challenge that a peer claiming to be a broker must sign.
     pub(crate) challenge: Cell<Option<Challenge>>,
-    /// Whether the peer has authenticated as a broker.
-    pub(crate) is_broker: Cell<bool>,
+    /// The cluster key with which the peer has authenticated as a broker, if it has.
+    pub(crate) broker_key: Cell<Option<MemberKey>>,
     /// The broker ids that the peer's certificate permits it to claim.
     pub(crate) nodes: AllowedNodes,
     /// When the peer last sent a Kafka request over the native protocol, or else when it connected.
@@ -163,6 +167,9 @@ pub(crate) async fn serve(shard: Rc<Shard>, stream: Stream, listener: Rc<Listene
     let stats = Rc::clone(registration.stats());
     stats.listener.get_or_init(|| Rc::clone(&listener));
     let peer = stream.peer_addr();
+    let ip = peer.ip().to_canonical();
+    let is_own = || stream.local_addr().is_ok_and(|own| own.ip().to_canonical() == ip);
+    stats.is_local.set(ip.is_loopback() || is_own());
     let tracer = Tracer::new(stats.id, stream.probe());
     let opened = match requires_authentication {
         false => Ok(handshake::plain(stream)),
@@ -207,7 +214,7 @@ pub(crate) async fn serve(shard: Rc<Shard>, stream: Stream, listener: Rc<Listene
         has_handshake: Cell::new(false),
         native_client_id: OnceCell::new(),
         challenge: Cell::new(None),
-        is_broker: Cell::new(false),
+        broker_key: Cell::new(None),
         nodes,
         last_call: Cell::new(shard.world.now()),
         session: OnceCell::new(),
@@ -279,6 +286,9 @@ impl Connection {
                     self.handle_and_watch(frame, arrived, receive_buffer, receiver).await?;
                     self.wait_for_capacity().await;
                     self.throttle().await;
+                    if arrived.since(self.shard.world.polled_at()) > PIPELINE_TIME_MAX {
+                        self.shard.world.yield_now().await;
+                    }
                 }
                 NextFrame::Part { have, total } => {
                     self.registration.frame_grew(self.shard.world.now(), have, total);
@@ -361,6 +371,7 @@ impl Connection {
         let mut is_woken = false;
         let outcome = poll_fn(|context| {
             let handled = match std::mem::replace(&mut is_woken, true) {
+                true if shard.view.has_quotas() => self.charge_poll(|| poll_handling(context)),
                 true => poll_handling(context),
                 false => Poll::Pending,
             };
@@ -382,6 +393,30 @@ impl Connection {
             client_quotas.as_ref().filter(|client_quotas| client_quotas.is_timed())
         {
             client_quotas.end(began, self.shard.world.now());
+        }
+    }
+
+    /// Charges the request-time quota for a later poll of a request, and for the work on another
+    /// thread whose result that poll takes.
+    fn charge_poll<T>(&self, poll: impl FnOnce() -> T) -> T {
+        let client_quotas = self.client_quotas.borrow().clone().filter(|it| it.is_timed());
+        let Some(client_quotas) = client_quotas else { return poll() };
+        let world = &self.shard.world;
+        let (began, computed) = (world.now(), world.compute_time());
+        client_quotas.begin(began);
+        let output = poll();
+        client_quotas.end(began, world.now());
+        client_quotas.charge_time(world.now(), world.compute_time() - computed);
+        output
+    }
+
+    /// Charges the request-time quota for work that ran outside this connection's tasks.
+    #[inline]
+    pub(crate) fn charge_deferred_time(&self, produce: &PendingProduce) {
+        if !produce.deferred_time().is_zero()
+            && let Some(client_quotas) = &*self.client_quotas.borrow()
+        {
+            client_quotas.charge_time(self.shard.world.now(), produce.deferred_time());
         }
     }
 
@@ -422,6 +457,11 @@ impl Connection {
     /// Whether to log a line about `key`: true once per `interval` in the whole broker.
     pub(crate) fn may_log(&self, key: impl Hash, interval: Duration) -> bool {
         self.shard.network.connections.may_log(key, self.shard.world.now(), interval)
+    }
+
+    /// Whether the peer has authenticated as a broker.
+    pub(crate) fn is_broker(&self) -> bool {
+        self.broker_key.get().is_some()
     }
 
     pub(crate) fn stats(&self) -> &Rc<stats::ConnectionStats> {

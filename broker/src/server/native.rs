@@ -18,7 +18,7 @@ use runtime::Nanos;
 use crate::partitions::response::EncodedResponse;
 use crate::server::authorizer::Authorizer;
 use crate::server::client_quotas::ClientQuotas;
-use crate::server::connection::{Connection, RequestOutcome};
+use crate::server::connection::{CloseReason, Connection, RequestOutcome};
 use crate::server::pending::PendingResponse;
 use crate::shard::Shard;
 use crate::shard::latency::trace::ApiId;
@@ -173,19 +173,21 @@ pub(crate) async fn handle(
             None => return RequestOutcome::reject(sasl_session.close_reason()),
         }
     }
-    let authorizer = match connection.is_broker.get() {
+    if connection.is_broker() && connection.broker_key.get() != shard.view.image().member_key() {
+        // A broker connects again, with the new key.
+        connection.stats().set_close_reason("the cluster key was rotated");
+        return RequestOutcome::Close(CloseReason::Reported);
+    }
+    let authorizer = match connection.is_broker() {
         true => Authorizer::allow_all(),
         false => Authorizer::of(shard, &connection.caller()),
     };
     // Frames that brokers send are exempt from quotas, even before the broker has authenticated.
     let is_exempt = matches!(frame.kind(), Kind::Hello | Kind::KafkaCall | Kind::ReplicaFetch);
-    let client_quotas = if is_exempt || connection.is_broker.get() {
-        None
-    } else {
-        connection.native_client_quotas()
-    };
+    let client_quotas =
+        if is_exempt || connection.is_broker() { None } else { connection.native_client_quotas() };
     let request = Request { connection, shard, bytes: &bytes, frame, authorizer, client_quotas };
-    match serve(&request).await {
+    match serve(&request, arrived).await {
         Ok(handled) => handled,
         Err(NativeError::Frame(error)) if error.is_fatal() => close(connection, &error),
         Err(fault) => {
@@ -200,7 +202,7 @@ fn close(connection: &Connection, error: &FrameError) -> RequestOutcome {
     RequestOutcome::reject("invalid frame")
 }
 
-async fn serve(request: &Request<'_>) -> Result<RequestOutcome, NativeError> {
+async fn serve(request: &Request<'_>, arrived: Nanos) -> Result<RequestOutcome, NativeError> {
     let kind = request.frame.kind();
     if kind != Kind::Hello && !request.connection.has_handshake.get() {
         return Err(NativeError::rejected(
@@ -219,7 +221,7 @@ async fn serve(request: &Request<'_>) -> Result<RequestOutcome, NativeError> {
         request.authorizer.is_enabled()
             || request.connection.caller().listener.name != NATIVE_LISTENER
     };
-    if is_for_brokers && !request.connection.is_broker.get() && needs_proof() {
+    if is_for_brokers && !request.connection.is_broker() && needs_proof() {
         // Close the connection; a real broker reconnects and authenticates.
         request.connection.client.cancel();
         let message =
@@ -231,8 +233,11 @@ async fn serve(request: &Request<'_>) -> Result<RequestOutcome, NativeError> {
     }
     let response = match kind {
         Kind::Produce => {
+            if request.shard.has_too_many_deferred(request.bytes.len()) {
+                Box::pin(request.shard.wait_for_deferred()).await;
+            }
             request.shard.wait_for_capacity().await;
-            return produce::handle(request).await;
+            return produce::handle(request, arrived).await;
         }
         Kind::Fetch => return Ok(respond(fetch::handle(request).await?)),
         Kind::ReplicaFetch => return replica::handle(request),

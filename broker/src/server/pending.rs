@@ -2,11 +2,11 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 use crate::partitions::append::PendingProduce;
 use crate::partitions::response::EncodedResponse;
+use crate::server::connection::Connection;
 use crate::server::connection::tracer::{Position, Tracer};
 use crate::shard::Shard;
 
@@ -64,7 +64,7 @@ impl PendingResponse {
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Ready(response) => response.bytes(),
-            Self::Append { .. } => 256,
+            Self::Append { produce, .. } => 256 + produce.queued_bytes(),
             Self::Deferred(deferred) => deferred.bytes,
         }
     }
@@ -79,16 +79,13 @@ impl PendingResponse {
     }
 
     /// Waits for the response and returns it. `at` selects its trace.
-    pub(crate) async fn settle(
-        self,
-        shard: &Rc<Shard>,
-        tracer: &Tracer,
-        at: Position,
-    ) -> EncodedResponse {
+    pub(crate) async fn settle(self, connection: &Connection, at: Position) -> EncodedResponse {
+        let Connection { shard, tracer, .. } = connection;
         match self {
             Self::Ready(response) => response,
             Self::Append { mut produce, reply } => {
                 produce.settle(shard).await;
+                connection.charge_deferred_time(&produce);
                 tracer.update(at, |trace| produce.add_to(trace));
                 reply.encode_response(&produce)
             }

@@ -6,16 +6,19 @@
 //! arrived, so the rejection is never based on an outdated copy of `_schemas`.
 
 use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use protocol::batch::records::Records;
 use protocol::batch::{Attributes, BatchHeader, Compression, HEADER_BYTES, RawBatch};
 use protocol::schema_id::{RecordPart, SchemaId};
-use protocol::{ErrorCode, TopicPartition};
+use protocol::{ErrorCode, TopicId, TopicPartition};
 use runtime::Nanos;
 
-use crate::partitions::decompression::DecompressionBudget;
+use crate::partitions::decompression::{ValidationError, WorkBudget};
 use crate::partitions::partition::ProduceError;
 use crate::server::caller::Caller;
 use crate::shard::Shard;
@@ -56,15 +59,20 @@ impl From<ProduceError> for Failure {
 /// Validates a request's batches, and sets the slot of each rejected batch in `errors`
 /// unless it already has an error.
 ///
-/// `batches` lists the authorized batches for topics with validation. It is called again after a
-/// wait, because topics may have changed; the caller must append without waiting in between.
+/// `batches` lists the authorized batches for topics with validation, as slices of `frame`. It is
+/// called again after a wait, because topics may have changed; the caller must append without
+/// waiting in between.
 pub(crate) async fn validate<'a>(
     shard: &Rc<Shard>,
     caller: &Caller,
+    frame: &Bytes,
     batches: impl Fn() -> Vec<ProducedBatch<'a>>,
     errors: &mut Vec<Option<ProduceError>>,
 ) {
-    let mut refreshed = None;
+    let new_budget = || WorkBudget::new(shard.config.tuning.inline_cost_max);
+    let (mut refreshed, mut budget) = (None, new_budget());
+    // By slot: the topic for which the batch was checked, and the result.
+    let mut checked = BTreeMap::<usize, (TopicId, Option<Failure>)>::new();
     let failures = loop {
         let mut batches = batches();
         // The append rejects the batches of other brokers' partitions.
@@ -76,14 +84,28 @@ pub(crate) async fn validate<'a>(
             return;
         }
         if refreshed.is_some() || refresh::keep_recent(shard) {
-            let failures = check_all(shard, batches);
-            if refreshed.is_some() || !failures.iter().any(|(_, it)| it.is_unknown_id) {
+            let mut is_complete = true;
+            for batch in &batches {
+                let topic = batch.partition.topic;
+                if checked.get(&batch.slot).is_none_or(|(it, _)| *it != topic) {
+                    is_complete = false;
+                    checked
+                        .insert(batch.slot, (topic, check(shard, frame, batch, &mut budget).await));
+                }
+            }
+            if !is_complete {
+                continue;
+            }
+            let failure = |it: ProducedBatch<'a>| Some((checked.remove(&it.slot)?.1?, it));
+            let failures: Vec<_> = batches.into_iter().filter_map(failure).collect();
+            if refreshed.is_some() || !failures.iter().any(|(it, _)| it.is_unknown_id) {
                 break failures;
             }
         }
         refreshed = Some(refresh::catch_up(shard).await);
+        (checked, budget) = (BTreeMap::new(), new_budget());
     };
-    for (batch, failure) in failures {
+    for (failure, batch) in failures {
         let error = match refreshed {
             Some(Err(cause)) if failure.is_unknown_id => unavailable(shard, &batch, cause),
             _ if failure.error.code == BUDGET_EXHAUSTED => {
@@ -96,43 +118,59 @@ pub(crate) async fn validate<'a>(
     }
 }
 
-fn check_all<'a>(
+/// Checks one batch, on another thread if that is expensive.
+async fn check(
     shard: &Shard,
-    batches: Vec<ProducedBatch<'a>>,
-) -> Vec<(ProducedBatch<'a>, Failure)> {
-    let state = &shard.view.schema_ids;
-    let (topics, subjects) = (state.topics.borrow(), state.subjects.borrow());
-    let mut budget = DecompressionBudget::default();
-    let failure = |batch: ProducedBatch<'a>| {
+    frame: &Bytes,
+    batch: &ProducedBatch<'_>,
+    budget: &mut WorkBudget,
+) -> Option<Failure> {
+    shard.world.yield_if_needed().await;
+    let (rules, subjects) = {
+        let state = &shard.view.schema_ids;
+        let (topics, subjects) = (state.topics.borrow(), state.subjects.borrow());
         let rules = topics.get(&batch.partition.topic)?;
-        let checked = check_batch(batch.records, rules, &subjects, &mut budget);
-        checked.err().map(|failure| (batch, failure))
+        match check_batch(batch.records, rules, &subjects, budget) {
+            Ok(failure) => return failure,
+            Err(ValidationError::Rejected(error)) => return Some(error.into()),
+            Err(ValidationError::OverCost) => (rules.clone(), Arc::clone(&subjects)),
+        }
     };
-    batches.into_iter().filter_map(failure).collect()
+    let (records, before) = (frame.slice_ref(batch.records), *budget);
+    let work = move || before.without_cost_limit(|it| check_batch(&records, &rules, &subjects, it));
+    let result;
+    (result, *budget) =
+        shard.world.compute(work).await.unwrap_or_else(|error| (Err(error.into()), before));
+    result.unwrap_or_else(|error| Some(error.into()))
 }
 
 fn check_batch(
     batch: &[u8],
     rules: &TopicRules,
     subjects: &Subjects,
-    budget: &mut DecompressionBudget,
-) -> Result<(), Failure> {
+    budget: &mut WorkBudget,
+) -> Result<Option<Failure>, ValidationError> {
+    if budget.is_exhausted() {
+        return Err(ProduceError::from(BUDGET_EXHAUSTED).into());
+    }
+    budget.charge(batch.len())?;
+    let result = check_records(batch, rules, subjects, budget);
     // The append verifies the checksum of a valid batch. Verify it here only after a failure, so
     // that corruption is reported as such.
-    check_records(batch, rules, subjects, budget).map_err(|failure| {
-        match RawBatch::split_first(batch).and_then(|(first, _)| first.check_produced()) {
-            Ok(_) => failure,
-            Err(error) => ProduceError::new(error.code(), error.to_string()).into(),
-        }
-    })
+    if !matches!(result, Ok(None) | Err(ValidationError::OverCost))
+        && let Err(error) = RawBatch::split_first(batch).and_then(|(it, _)| it.check_produced())
+    {
+        return Err(ProduceError::new(error.code(), error.to_string()).into());
+    }
+    result
 }
 
 fn check_records(
     batch: &[u8],
     rules: &TopicRules,
     subjects: &Subjects,
-    budget: &mut DecompressionBudget,
-) -> Result<(), Failure> {
+    budget: &mut WorkBudget,
+) -> Result<Option<Failure>, ValidationError> {
     let malformed = || ProduceError::from(ErrorCode::CorruptMessage);
     let header = BatchHeader::peek(batch).ok_or_else(malformed)?;
     let codec = Compression::from_id(header.attributes().0 & Attributes::COMPRESSION);
@@ -140,18 +178,13 @@ fn check_records(
     let decompressed;
     let codec = codec.ok_or_else(malformed)?;
     if codec != Compression::None {
-        if budget.is_exhausted() {
-            return Err(ProduceError::from(BUDGET_EXHAUSTED).into());
-        }
-        decompressed = budget
-            .decompress_section(codec, section)
-            .map_err(|error| ProduceError::new(error.code(), error.to_string()))?;
+        decompressed = budget.decompress(codec, section)?;
         section = &decompressed;
     }
     let mut checks = [None, None];
     for (check, (part, subject)) in checks.iter_mut().zip(rules) {
         let versions = subjects.get(subject.as_str()).map(|versions| &**versions);
-        *check = Some(PartCheck { part: *part, subject, versions, last_valid: None });
+        *check = Some(PartCheck { part: *part, subject, versions, last_valid: None, all: None });
     }
     let mut errors = Vec::new();
     let mut is_unknown_id = true;
@@ -177,10 +210,11 @@ fn check_records(
     let errors = errors.into_iter().filter(|(_, id, ..)| is_unknown_id || id.is_none());
     let records: Vec<_> =
         errors.map(|(index, id, part, subject)| (index, describe(id, part, subject))).collect();
-    let Some((index, reason)) = records.first() else { return Ok(()) };
+    let Some((index, reason)) = records.first() else { return Ok(None) };
     let message = Some(format!("record {index} of the batch failed schema validation: {reason}"));
     let error = ProduceError { code: ErrorCode::InvalidRecord, message, records };
-    Err(Failure { error, is_unknown_id })
+    budget.charge_errors(&error);
+    Ok(Some(Failure { error, is_unknown_id }))
 }
 
 /// Checks the keys or the values of one batch.
@@ -189,6 +223,8 @@ struct PartCheck<'a> {
     subject: &'a str,
     versions: Option<&'a Versions>,
     last_valid: Option<SchemaId>,
+    /// The registered ids, once the batch has used more than one.
+    all: Option<BTreeSet<SchemaId>>,
 }
 
 impl PartCheck<'_> {
@@ -197,7 +233,11 @@ impl PartCheck<'_> {
         if self.last_valid == Some(id) {
             return true;
         }
-        let is_found = self.versions.is_some_and(|it| it.values().rev().any(|it| it.contains(&id)));
+        let ids = || self.versions.into_iter().flat_map(|it| it.values().rev().flatten().copied());
+        let is_found = match self.last_valid {
+            None => ids().any(|it| it == id),
+            Some(_) => self.all.get_or_insert_with(|| ids().collect()).contains(&id),
+        };
         if is_found {
             self.last_valid = Some(id);
         }

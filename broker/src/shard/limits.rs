@@ -50,6 +50,7 @@ limits! {
     ClassicGroupSize "group.max.size" "new members of that group are rejected";
     ConsumerGroupSize "group.consumer.max.size" "new members of that group are rejected";
     StreamsGroupSize "group.streams.max.size" "new members of that group are rejected";
+    SubscriptionCost "group-subscription-cost-max" "new subscriptions in that group are rejected, and its regular expressions match no new topics";
     CommitRate "group-commits-per-second" "offset commits of that group are delayed";
     ShareSessions "group.share.max.share.sessions" "new share sessions are rejected";
     TransactionalIds "transactional-ids-max" "new transactional ids are rejected";

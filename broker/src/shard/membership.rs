@@ -7,7 +7,8 @@
 //!               ── PROVE 1, HMAC-SHA-256(key, server id, challenge) ─▶
 //! ```
 //! Brokers authenticate whenever the cluster has a key, but it is required only if `authorization`
-//! is set. The key itself is never sent between brokers.
+//! is set. The key itself is never sent between brokers. A connection that has authenticated with a
+//! key is closed at its first request after that key was rotated.
 
 use metadata::record::MemberKey;
 use protocol::BrokerId;

@@ -82,6 +82,8 @@ counters! {
         "Failed reads of the topic _schemas, and malformed records in it.";
     ProduceConversions "corelog_produce_conversions_total"
         "Message sets of formats 0 and 1 that were converted to record batches.";
+    ProduceDeferred "corelog_produce_deferred_batches_total"
+        "Batches that waited for their validation, because it or that of earlier batches was slow.";
     AcksZeroFailed "corelog_produce_acks_zero_failed_total"
         "Produce requests with acks=0 that failed, each of which closed its connection.";
     IsrShrinks "corelog_isr_shrinks_total"

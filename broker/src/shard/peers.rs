@@ -1,6 +1,6 @@
 //! A shard's connections to the other brokers, for tunneled Kafka requests, produces and fetches.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use protocol::wire::{Version, Wire};
 use protocol::{BrokerId, ErrorCode, TopicPartition};
 use runtime::Map;
 use runtime::sync::Semaphore;
+use security::nodes::Node;
 
 use crate::shard::listener::NATIVE_LISTENER;
 use crate::shard::{Shard, membership};
@@ -54,10 +55,9 @@ fn inter_broker_version(api: Api) -> Option<Version> {
 /// Connects and authenticates to another broker of the cluster.
 ///
 /// # Errors
-/// Returns a human-readable message if the broker is unregistered, unreachable or rejects the
-/// authentication.
+/// Returns a human-readable message if the broker is unregistered or unreachable, presents the
+/// certificate of another node, or rejects the authentication.
 pub(crate) async fn connect(shard: &Shard, broker: BrokerId) -> Result<Peer, String> {
-    let key = shard.view.image().member_key();
     let address = {
         let image = shard.view.image();
         let broker = image.broker(broker).ok_or("the broker is not registered")?;
@@ -73,7 +73,8 @@ pub(crate) async fn connect(shard: &Shard, broker: BrokerId) -> Result<Peer, Str
     };
     let peer = Peer::connect(&shard.world, &address, config).await;
     let peer = peer.map_err(|error| error.to_string())?;
-    if let Some(key) = key {
+    peer.nodes().check(Node::Broker(broker.get())).map_err(|it| format!("{address}: {it}"))?;
+    if let Some(key) = shard.view.image().member_key() {
         prove_membership(&peer, key, broker).await?;
     }
     Ok(peer)
@@ -123,6 +124,8 @@ enum Lane {
 struct Pool {
     idle: RefCell<Vec<Peer>>,
     calls: Semaphore,
+    /// The cluster key with which the idle connections have authenticated.
+    key: Cell<Option<MemberKey>>,
 }
 
 /// The result of a `read_committed` fetch from one partition.
@@ -251,11 +254,21 @@ impl Peers {
             ErrorCode::NetworkException
         };
         let calls = (CALLS_MAX / shard.count() as u64).max(2);
-        let new = || Rc::new(Pool { idle: RefCell::default(), calls: Semaphore::new(calls) });
+        let new = || {
+            Rc::new(Pool {
+                idle: RefCell::default(),
+                calls: Semaphore::new(calls),
+                key: Cell::new(None),
+            })
+        };
         let pool = Rc::clone(self.0.borrow_mut().entry((broker, lane)).or_insert_with(new));
         let permit = shard.world.timeout(REQUEST_TIMEOUT, pool.calls.acquire(1)).await;
         let _permit = permit
             .map_err(|_elapsed| failed("timed out waiting for a free connection".to_owned()))?;
+        let key = shard.view.image().member_key();
+        if pool.key.replace(key) != key {
+            pool.idle.borrow_mut().clear();
+        }
         let idle = std::iter::from_fn(|| pool.idle.borrow_mut().pop()).find(Peer::is_alive);
         let peer = match idle {
             Some(peer) => peer,
@@ -263,6 +276,7 @@ impl Peers {
         };
         let response = peer.call(REQUEST_TIMEOUT, vec![payload], encode).await;
         match &response {
+            _ if pool.key.get() != key => {}
             Ok(_) | Err(ClientError::Rejected { .. }) => pool.idle.borrow_mut().push(peer),
             // The other idle connections go to the same broker, and each would take as long to
             // fail.

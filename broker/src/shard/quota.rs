@@ -145,6 +145,7 @@ fn throttled_reply(command: &Command, wait: Duration) -> Option<Reply> {
         | Command::DeleteAcls(_)
         | Command::AlterQuotas(..)
         | Command::SetMemberKey(_)
+        | Command::RotateMemberKey(_)
         | Command::SetBrokerState { .. }
         | Command::ReportDiskState { .. }
         | Command::RestoreTopic(..)

@@ -5,7 +5,8 @@ use std::marker::PhantomData;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use runtime::sync::OneshotReceiver;
+use runtime::sync::{OneshotReceiver, oneshot};
+use runtime::{TaskClass, World};
 
 use super::ShardGone;
 
@@ -20,6 +21,17 @@ impl<T: 'static> CrossShardReply<T> {
     /// `receiver` must receive a `T`.
     pub(super) fn new(receiver: OneshotReceiver<Box<dyn Any + Send>>) -> Self {
         Self { receiver, result: PhantomData }
+    }
+
+    /// Runs `work` as a task of this shard, for a caller that also waits for other shards.
+    pub(crate) fn of_task(world: &World, work: impl Future<Output = T> + 'static) -> Self
+    where
+        T: Send,
+    {
+        let (sender, receiver) = oneshot::<Box<dyn Any + Send>>();
+        // The caller may have stopped waiting; the result is then dropped.
+        world.spawn(TaskClass::Serve, async move { drop(sender.send(Box::new(work.await))) });
+        Self::new(receiver)
     }
 
     /// Takes the result if it has arrived.

@@ -152,8 +152,7 @@ pub(crate) fn log_config(config: &TopicConfig) -> LogConfig {
         segment_ms: capped(config.segment_ms),
         segment_jitter_ms: capped(config.segment_jitter_ms),
         idle_roll_ms: config.tiering.and_then(|it| it.local_retention_ms).map(capped),
-        max_message_bytes: config.max_message_bytes as usize
-            + usize::from(config.dlq_enabled) * DEAD_LETTER_HEADER_BYTES,
+        max_message_bytes: batch_bytes_max(config),
         timestamp_type: match config.timestamp_type {
             TimestampType::CreateTime => storage::TimestampType::Create,
             TimestampType::LogAppendTime => storage::TimestampType::LogAppend,
@@ -240,6 +239,11 @@ pub(crate) fn codec(config: &TopicConfig) -> Option<(Compression, Option<i32>)> 
         CompressionType::Lz4 => Some((Compression::Lz4, None)),
         CompressionType::Zstd => Some((Compression::Zstd, Some(config.zstd_level))),
     }
+}
+
+/// The size of the largest batch that a topic accepts, in bytes.
+pub(crate) fn batch_bytes_max(config: &TopicConfig) -> usize {
+    config.max_message_bytes as usize + usize::from(config.dlq_enabled) * DEAD_LETTER_HEADER_BYTES
 }
 
 #[cfg(test)]

@@ -87,6 +87,14 @@ Examples:
     Init(init::InitArgs),
     /// Renew the certificates or replace the CAs that 'cluster init' wrote.
     Rotate(init::RotateArgs),
+    /// Replace the key with which brokers authenticate each other, while the cluster runs.
+    #[command(after_help = "\
+A cluster with ACLs has such a key, and every metadata backup contains it. Rotate it when a backup or a
+coordinator's disk has been exposed, and after restoring a backup. The brokers reconnect to each other.
+
+Examples:
+  corelog cluster rotate-key")]
+    RotateKey(RotateKeyArgs),
     /// Copy the metadata of the running cluster to a file.
     Backup(backup::BackupArgs),
     /// Form a new quorum from one surviving coordinator directory, or restore a metadata backup.
@@ -116,6 +124,16 @@ pub(crate) struct DescribeArgs {
     /// Print one JSON object.
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// Arguments of `corelog cluster rotate-key`.
+#[derive(Debug, Args)]
+pub(crate) struct RotateKeyArgs {
+    /// Only check that the key can be rotated.
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -180,6 +198,7 @@ impl ClusterCommand {
         match self {
             Self::Certificates(_) | Self::Init(_) | Self::Rotate(_) | Self::Recover(_) => None,
             Self::Backup(args) => Some(&args.cluster),
+            Self::RotateKey(args) => Some(&args.cluster),
             Self::Describe(args) => Some(&args.cluster),
             Self::Health(args) => Some(&args.cluster),
             Self::Config(args) => Some(&args.cluster),
@@ -220,6 +239,11 @@ pub(crate) fn run(command: ClusterCommand, out: &mut dyn Write) -> Result<(), Cl
         ClusterCommand::Plan(args) => reassign::plan(&cluster, &args, out).await,
         ClusterCommand::Reassign(args) => reassign::run(&cluster, &args, out).await,
         ClusterCommand::Unthrottle(_) => unthrottle(&cluster, out).await,
+        ClusterCommand::RotateKey(RotateKeyArgs { dry_run, .. }) => {
+            Admin::new(&cluster).rotate_cluster_key(dry_run).await?;
+            let done = "rotated the cluster key; earlier backups contain the old key";
+            print_line(out, if dry_run { "the cluster key can be rotated" } else { done })
+        }
         ClusterCommand::Elect(args) => elect(&cluster, &args, out).await,
         ClusterCommand::Finalize(args) => {
             formats::finalize(&Admin::new(&cluster), args.dry_run, out).await

@@ -6,7 +6,8 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use futures_util::future::join;
+use futures_util::future::join3;
+use inspect::certificates::{CertificateStatus, CertificatesQuery};
 use inspect::cluster::{
     BrokerStatus, ClusterReport, CoordinatorStatus, PartitionSet, PartitionSummary,
 };
@@ -18,6 +19,8 @@ use crate::error::ClientError;
 
 /// The maximum number of partitions that a message names.
 const NAMED_MAX: usize = 5;
+/// How long before its expiry a certificate is reported: 14 days, as in the shipped alert rule.
+const CERTIFICATE_WARNING_MS: i64 = 14 * 86_400_000;
 
 /// The result of [`Admin::cluster_health`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -94,7 +97,8 @@ impl Admin {
     /// As [`Self::cluster_report`].
     pub async fn cluster_health(&self) -> Result<ClusterHealth, ClientError> {
         let disks = self.inspect_all(&DiskQuery {}, report::QUERY_TIMEOUT);
-        let (newest, disks) = join(self.newest_report(), disks).await;
+        let (newest, disks, certificates) =
+            join3(self.newest_report(), disks, self.certificates()).await;
         let (report, responding) = newest?;
         let mut health = ClusterHealth::new(report, &responding);
         // A broker without a report is unreachable, which is a problem already, or runs a release
@@ -104,8 +108,29 @@ impl Admin {
                 health.add_disk(id, disk);
             }
         }
+        certificates.into_iter().for_each(|it| health.check_certificate(it));
         health.cluster_id = self.cluster.view().cluster_id;
         Ok(health)
+    }
+
+    /// Returns the certificates that the brokers report. Their failures are reported elsewhere.
+    async fn certificates(&self) -> Vec<CertificateStatus> {
+        let own = CertificatesQuery { coordinators: false };
+        let reports = self.inspect_all(&own, report::QUERY_TIMEOUT).await.unwrap_or_default();
+        let reports = reports.into_iter().filter_map(|(id, it)| Some((id, it.ok()?.certificates)));
+        let (mut all, mut best) = (Vec::new(), None);
+        for (id, certificates) in reports {
+            // A broker whose own certificate has expired cannot connect to the coordinators.
+            let node = certificates.iter().find(|it| it.listener.is_none());
+            best = best.max(node.and_then(|it| Some((it.expires_in_ms.clone().ok()?, id))));
+            all.extend(certificates);
+        }
+        if let Some((_, id)) = best {
+            let query = self.inspect(id, &CertificatesQuery { coordinators: true });
+            let report = self.cluster.world().timeout(report::QUERY_TIMEOUT, query).await;
+            all.extend(report.into_iter().flatten().flat_map(|it| it.certificates));
+        }
+        all
     }
 }
 
@@ -272,6 +297,41 @@ impl ClusterHealth {
             let remedy = "start more brokers, or lower the setting on the coordinators";
             self.add(Severity::Warning, "too_few_brokers", message, remedy);
         }
+    }
+
+    fn check_certificate(&mut self, certificate: CertificateStatus) {
+        let CertificateStatus { node, listener, expires_in_ms } = certificate;
+        let (name, remedy) = match listener {
+            Some(listener) => (
+                format!("the certificate of listener {listener} on {node}"),
+                "replace its files, which the broker reloads; see 'corelog cluster rotate --help'",
+            ),
+            None => (
+                format!("the node certificate of {node}"),
+                "replace its files and restart the node; see 'corelog cluster rotate --help'",
+            ),
+        };
+        let span = |ms: i64| match ms.unsigned_abs() / 3_600_000 {
+            0 => "less than an hour".to_owned(),
+            hours @ ..48 => format!("{hours} h"),
+            hours => format!("{} days", hours / 24),
+        };
+        let (severity, kind, message) = match expires_in_ms {
+            Ok(CERTIFICATE_WARNING_MS..) => return,
+            Ok(left @ 0..) => {
+                let message = format!("{name} expires in {}", span(left));
+                (Severity::Warning, "certificate_expiring", message)
+            }
+            Ok(left) => {
+                let message = format!("{name} expired {} ago; new connections fail", span(left));
+                (Severity::Critical, "certificate_expired", message)
+            }
+            Err(reason) => {
+                let message = format!("{name} is rejected ({reason}); new connections fail");
+                (Severity::Critical, "certificate_rejected", message)
+            }
+        };
+        self.add(severity, kind, message, remedy);
     }
 
     fn add_disk(&mut self, id: i32, disk: DiskReport) {

@@ -3,6 +3,7 @@
 
 mod acls;
 mod authorized;
+mod cluster_key;
 mod data;
 mod deleted_topics;
 mod fetch_session;

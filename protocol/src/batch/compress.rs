@@ -1,8 +1,7 @@
 //! Kafka's four compression codecs, with a bound on decompressed output.
 //!
 //! Lengths declared in compressed data are untrusted and never used to preallocate: the output
-//! grows as it is produced, up to the caller's limit. A plain produce or fetch does not use this
-//! module, because batches are stored and served as received.
+//! grows as it is produced, up to the caller's limit.
 
 use std::io::{self, Read, Write};
 
@@ -38,6 +37,8 @@ pub const DECOMPRESSED_RATIO_MAX: usize = 100;
 /// The decompressed size allowed regardless of compression ratio, in bytes. Matches Kafka's default
 /// batch size limit.
 pub const DECOMPRESSED_BYTES_FREE: usize = 1024 * 1024;
+/// The `cost_max` of [`decompress_within`] on a thread that serves clients: about 10 ms of CPU.
+pub const INLINE_COST_MAX: usize = 4 * 1024 * 1024;
 /// Log2 of the largest accepted zstd window: 128 MiB, which a stream at level 22 declares.
 pub const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 
@@ -148,6 +149,16 @@ impl Compression {
         }
     }
 
+    /// The cost of reading or writing `bytes` with this codec, in bytes of uncompressed records
+    /// that take as long to validate. The worst case of gzip and zstd is far slower than their
+    /// average, because every small block can define new code tables.
+    pub const fn cost(self, bytes: usize) -> usize {
+        match self {
+            Self::None | Self::Snappy | Self::Lz4 => bytes,
+            Self::Gzip | Self::Zstd => bytes.saturating_mul(32),
+        }
+    }
+
     /// Whether `level` is a valid `compression.<codec>.level` (KIP-390).
     pub const fn level_is_valid(self, level: i32) -> bool {
         match self {
@@ -206,6 +217,24 @@ pub fn decompress_into(
         Compression::Snappy => snappy::decompress(input, limit_bytes, output),
         Compression::Lz4 => lz4::decompress(input, limit_bytes, output),
         Compression::Zstd => zstd(input, limit_bytes, output),
+    }
+}
+
+/// Like [`decompress_into`] with the limit [`DECOMPRESSED_BYTES_MAX`], for a caller that must not
+/// block for long. Returns `None` if the [cost](Compression::cost) of `input` or the size of the
+/// output exceeds `cost_max`, which the caller can then raise on another thread.
+pub fn decompress_within(
+    codec: Compression,
+    input: &[u8],
+    cost_max: usize,
+    output: &mut Vec<u8>,
+) -> Option<Result<(), DecompressError>> {
+    if codec.cost(input.len()) > cost_max {
+        return None;
+    }
+    match decompress_into(codec, input, cost_max.min(DECOMPRESSED_BYTES_MAX), output) {
+        Err(DecompressError::TooLarge { .. }) if cost_max < DECOMPRESSED_BYTES_MAX => None,
+        result => Some(result),
     }
 }
 

@@ -292,6 +292,9 @@ macro_rules! for_each_api {
             /// Removes the records of a deleted topic. Only Corelog serves it.
             10102 PurgeTopic serves 0..=0, flexible from 0,
                 in purge_topic: PurgeTopicRequest<'a> => PurgeTopicResponse<'r>;
+            /// Replaces the key between brokers. Only Corelog serves it.
+            10103 RotateClusterKey serves 0..=0, flexible from 0,
+                in rotate_cluster_key: RotateClusterKeyRequest => RotateClusterKeyResponse<'r>;
             /// Creates a topic of a lost cluster from its object store. Only Corelog serves it.
             10110 RestoreTieredTopic serves 0..=0, flexible from 0,
                 in restore_tiered_topic: RestoreTieredTopicRequest<'a> => RestoreTieredTopicResponse<'r>;

@@ -119,3 +119,14 @@ fn name_length_times_partition_count_is_limited() {
     // Data from a log was already accepted, so this limit does not apply.
     assert_eq!(claim(Reader::new(&bytes, Limits::REQUEST), 16_384, 4_097), Ok(()));
 }
+
+#[test]
+fn requests_have_a_lower_limit_for_structures_than_for_numbers() {
+    let bytes = vec![0; 4 * STRUCTURES_MAX];
+    let mut from = Reader::request(&bytes);
+    assert_eq!(from.claim(2 * STRUCTURES_MAX, 1, 4), Ok(()));
+    assert_eq!(from.claim(STRUCTURES_MAX, 1, 16), Ok(()));
+    assert_eq!(from.claim(1, 1, 16), Err(DecodeError::OverCap(Cap::Structures)));
+    let mut stored = Reader::new(&bytes, Limits::REQUEST);
+    assert_eq!(stored.claim(STRUCTURES_MAX + 1, 1, 16), Ok(()));
+}

@@ -219,8 +219,12 @@ impl ClassicGroup {
             .filter(|(_, member)| member.deadline <= now.at)
             .map(entry_id)
             .collect();
+        let mut any_removed = false;
         for id in expired {
-            self.on_session_timeout(now, &id, out);
+            any_removed |= self.on_session_timeout(now, &id, out);
+        }
+        if any_removed {
+            self.on_members_removed(now, out);
         }
         if self.join_deadline.is_some_and(|until| until <= now.at) {
             self.on_join_timeout(now, out);

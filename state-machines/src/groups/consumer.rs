@@ -34,7 +34,6 @@ use runtime::Nanos;
 use super::classic::{JoinResult, SyncResult, WaiterId};
 use super::streams;
 use crate::{Now, Records};
-use subscription::ResolvedRegex;
 
 mod assign;
 mod classic_members;
@@ -44,6 +43,7 @@ mod member;
 mod migrate;
 mod persist;
 mod reconcile;
+mod regexes;
 mod subscription;
 
 pub use assign::Assignor;
@@ -51,7 +51,10 @@ pub use describe::{ConsumerGroupDescription, ConsumerMemberDescription};
 pub use join::ConsumerHeartbeat;
 pub use member::{LEAVE_GROUP_EPOCH, LEAVE_GROUP_STATIC_EPOCH};
 pub use persist::{by_topic, partitions};
-pub use subscription::{TopicCatalog, compile_topic_regex, hash};
+pub use regexes::{RegexMatches, RegexRefresh};
+pub use subscription::{TopicCatalog, hash};
+
+pub use super::subscribers::SUBSCRIPTIONS_TOO_COSTLY;
 
 use member::Member;
 
@@ -70,6 +73,8 @@ pub struct ConsumerGroupConfig {
     pub heartbeat_interval: Duration,
     /// The maximum number of members in a group.
     pub size_max: usize,
+    /// The limit on the cost of the differences between the subscriptions in a group.
+    pub cost_max: usize,
     /// The assignors that members may select. The first is the default.
     pub assignors: Vec<Assignor>,
 }
@@ -242,10 +247,11 @@ pub struct ConsumerGroup {
     /// revocation.
     owners: BTreeMap<TopicPartition, Rc<str>>,
     /// The regular expressions that members subscribe to, and the topics that each matches.
-    regexes: BTreeMap<Rc<str>, ResolvedRegex>,
+    /// The matches are not stored, so they are `None` after a replay.
+    regexes: BTreeMap<Rc<str>, Option<RegexMatches>>,
     /// The version of the topic metadata that the group last checked.
     metadata_version: Option<i64>,
-    /// The earliest time at which regular expressions are resolved again.
+    /// The earliest time at which regular expressions are resolved again; `MAX` during a refresh.
     next_regex_refresh: Nanos,
     dirty: DirtyRecords,
     writing: Option<PendingWrite>,

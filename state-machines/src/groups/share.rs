@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::kafka::group_log::{
@@ -24,6 +25,7 @@ use super::classic::WaiterId;
 use super::consumer::{
     Action, ConsumerHeartbeatResult, GroupError, LEAVE_GROUP_EPOCH, Partitions, Reply, TopicCatalog,
 };
+use super::subscribers::{self, ListCopies, TopicNames};
 use crate::{Now, Records};
 
 mod assign;
@@ -44,6 +46,8 @@ pub struct ShareHeartbeatParams {
     pub heartbeat_interval: Duration,
     /// The maximum number of members in the group.
     pub size_max: usize,
+    /// The limit on the cost of the differences between the subscriptions in the group.
+    pub cost_max: usize,
 }
 
 #[derive(Debug)]
@@ -51,7 +55,7 @@ struct Member {
     rack_id: Option<Rc<str>>,
     client_id: Rc<str>,
     client_host: Rc<str>,
-    topic_names: Vec<Rc<str>>,
+    topic_names: TopicNames,
     /// The member's position in join order. Earlier members keep more of their partitions when
     /// others join.
     joined: u64,
@@ -71,7 +75,7 @@ pub struct ShareMemberDescription {
     pub epoch: i32,
     pub client_id: String,
     pub client_host: String,
-    pub topic_names: Vec<String>,
+    pub topic_names: Arc<[String]>,
     pub assigned: Partitions,
 }
 
@@ -105,32 +109,6 @@ pub struct ShareGroup {
     /// Pending responses, each with the ID of the write it waits for.
     waiting: Vec<(u64, WaiterId, ConsumerHeartbeatResult)>,
     wake_at: Nanos,
-}
-
-/// The topics without their added partitions: a member must not fetch from one before its start
-/// offset is written, or the leader would apply `share.auto.offset.reset`.
-struct AssignableTopics<'a> {
-    topics: &'a dyn TopicCatalog,
-    affected: &'a BTreeMap<TopicId, (Rc<str>, u32)>,
-}
-
-impl TopicCatalog for AssignableTopics<'_> {
-    fn version(&self) -> i64 {
-        self.topics.version()
-    }
-
-    fn find(&self, name: &str) -> Option<(TopicId, u32)> {
-        let (id, partitions) = self.topics.find(name)?;
-        Some((id, self.affected.get(&id).map_or(partitions, |(_, known)| partitions.min(*known))))
-    }
-
-    fn name(&self, id: TopicId) -> Option<Rc<str>> {
-        self.topics.name(id)
-    }
-
-    fn for_each_name(&self, visit: &mut dyn FnMut(&Rc<str>)) {
-        self.topics.for_each_name(visit);
-    }
 }
 
 fn partitions_of(topic: TopicId, indexes: Range<u32>) -> impl Iterator<Item = TopicPartition> {
@@ -259,6 +237,11 @@ impl ShareGroup {
         if !joins && !self.members.contains_key(&id) && self.rejoining.len() < self.absent {
             self.rejoining.insert(Rc::clone(&id));
         }
+        let known = self.members.values().map(|member| &member.topic_names);
+        let names = heartbeat.topic_names.map(|names| subscribers::intern(names, known));
+        if let Some(names) = names.as_ref().filter(|_| joins || self.members.contains_key(&id)) {
+            self.check_cost(&id, names, heartbeat.cost_max)?;
+        }
         if joins && !self.members.contains_key(&id) {
             self.absent = self.absent.saturating_sub(usize::from(self.rejoining.remove(&id)));
             self.joined += 1;
@@ -266,7 +249,7 @@ impl ShareGroup {
                 rack_id: None,
                 client_id: Rc::clone(&heartbeat.client_id),
                 client_host: Rc::clone(&heartbeat.client_host),
-                topic_names: Vec::new(),
+                topic_names: TopicNames::default(),
                 joined: self.joined,
                 epoch: 0,
                 previous_epoch: 0,
@@ -288,9 +271,7 @@ impl ShareGroup {
         self.wake_at = self.wake_at.min(member.deadline);
         member.rack_id = heartbeat.rack_id.or(member.rack_id.take());
         let mut changed = joins && member.epoch == 0;
-        if let Some(mut names) = heartbeat.topic_names {
-            names.sort_unstable();
-            names.dedup();
+        if let Some(names) = names {
             changed |= names != member.topic_names;
             member.topic_names = names;
         }
@@ -312,36 +293,6 @@ impl ShareGroup {
             interval: heartbeat.heartbeat_interval,
             assignment: send_assignment.then(|| member.assigned.clone()),
         })
-    }
-
-    /// Recomputes the assignment, and increments the group epoch if it changed.
-    fn rebalance(&mut self, topics: &dyn TopicCatalog) {
-        self.metadata_version = self.added_partitions(topics).is_empty().then(|| topics.version());
-        let assignable = AssignableTopics { topics, affected: &self.initialized_topics };
-        let mut members: Vec<(&Rc<str>, &mut Member)> = self.members.iter_mut().collect();
-        members.sort_by_key(|(_, member)| member.joined);
-        let names = members.iter().map(|(_, member)| member.topic_names.as_slice());
-        let mut assignments = assign::assign(&names.collect::<Vec<_>>(), &assignable).into_iter();
-        let mut changed = members.is_empty();
-        for (_, member) in members {
-            let assignment = assignments.next().unwrap_or_default();
-            changed |= member.assigned != assignment || member.epoch == 0;
-            member.assigned = assignment;
-        }
-        self.epoch += i32::from(changed);
-        let wanted = self.members.values().flat_map(|member| &member.topic_names);
-        for name in wanted {
-            if let Some((id, partitions)) = topics.find(name)
-                && !self.initialized_topics.contains_key(&id)
-            {
-                // A deleted topic of the same name would stay in the group's record for ever. One
-                // that was restored under another name must stay.
-                self.initialized_topics
-                    .retain(|id, (known, _)| known != name || topics.name(*id).is_some());
-                self.initialized_topics.insert(id, (Rc::clone(name), partitions));
-                self.dirty = true;
-            }
-        }
     }
 
     /// Removes members whose session has expired, and writes the lower count, so that the next
@@ -414,21 +365,22 @@ impl ShareGroup {
     /// Returns the group epoch and a description of each member.
     pub fn describe(&self) -> (i32, Vec<ShareMemberDescription>) {
         let text = |text: &Rc<str>| text.as_ref().to_owned();
+        let mut lists = ListCopies::default();
         let one = |(id, member): (&Rc<str>, &Member)| ShareMemberDescription {
             id: text(id),
             rack_id: member.rack_id.as_ref().map(text),
             epoch: member.epoch,
             client_id: text(&member.client_id),
             client_host: text(&member.client_host),
-            topic_names: member.topic_names.iter().map(text).collect(),
+            topic_names: lists.of(&member.topic_names),
             assigned: member.assigned.clone(),
         };
         (self.epoch, self.members.iter().map(one).collect())
     }
 
-    /// Whether any member subscribes to `topic`.
-    pub fn is_subscribed(&self, topic: &str) -> bool {
-        self.members.values().any(|member| member.topic_names.iter().any(|name| **name == *topic))
+    /// Returns the topics that any member subscribes to.
+    pub fn subscribed_topics(&self) -> BTreeSet<&str> {
+        subscribers::distinct_names(self.members.values().map(|it| &it.topic_names)).collect()
     }
 
     /// Whether `topic` is one of the group's initialized topics. Deleting the group deletes the
@@ -481,9 +433,9 @@ impl ShareGroup {
         }
     }
 
-    /// Adds a topic to the group's initialized topics, or removes it if `topic` is `None`. Returns
-    /// the records to write.
-    pub fn set_initialized_topic(&mut self, id: TopicId, topic: Option<(Rc<str>, u32)>) -> Records {
+    /// Adds a topic to the group's initialized topics, or removes it if `topic` is `None`. The
+    /// caller must then write [`Self::encode_records`].
+    pub fn set_initialized_topic(&mut self, id: TopicId, topic: Option<(Rc<str>, u32)>) {
         match topic {
             // Partitions that were added to a known topic still need their start offsets.
             Some(topic) => {
@@ -494,10 +446,10 @@ impl ShareGroup {
             }
         }
         self.metadata_version = None;
-        self.encode_records()
     }
 
-    fn encode_records(&self) -> Records {
+    /// Encodes the group's records.
+    pub fn encode_records(&self) -> Records {
         let mut records = Records::default();
         let member_count = i32::try_from(self.member_count).unwrap_or(i32::MAX);
         let value = ShareGroupMetadataValue { epoch: self.epoch, metadata_hash: 0, member_count };

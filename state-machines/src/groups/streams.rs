@@ -255,10 +255,10 @@ impl StreamsGroup {
         self.wake_at
     }
 
-    /// Whether the group has members and `topic` is a source topic of its topology.
-    pub fn is_subscribed(&self, topic: &str) -> bool {
+    /// Returns the source topics of the topology, or none if the group has no members.
+    pub fn subscribed_topics(&self) -> BTreeSet<&str> {
         let topology = self.topology.as_ref().filter(|_| !self.members.is_empty());
-        topology.is_some_and(|topology| topology.subtopology_of(topic).is_some())
+        topology.into_iter().flat_map(Topology::source_topics).collect()
     }
 
     /// Removes members whose deadlines have expired, and retries a failed write.

@@ -3,19 +3,16 @@
 
 use std::ops::Range;
 
-use protocol::batch::compress::decompress;
-use protocol::batch::records::Records;
-use protocol::batch::{CheckedBatch, Compression, HEADER_BYTES, RawBatch};
+use protocol::batch::HEADER_BYTES;
 use protocol::offset::Offset;
 use runtime::ReadBlock;
 
 use crate::error::ReadError;
-use crate::log::disk::Regions;
 use crate::log::state::SegmentState;
 use crate::log::tail::SegmentTail;
 use crate::log::{Log, offset};
 use crate::segment::index::IndexEntry;
-use crate::segment::walk::{BatchIter, header_at, next_offset};
+use crate::segment::walk::{header_at, next_offset};
 
 /// Limits for a read.
 #[derive(Debug, Clone, Copy)]
@@ -311,92 +308,4 @@ impl Log {
         let (max_bytes, at_least_one) = (limit.max_bytes, limit.at_least_one);
         Ok(Some((ClippedRead { from, end, max_bytes, at_least_one }, at)))
     }
-
-    /// Finds the first record at or after the log start whose timestamp is at least `timestamp`
-    /// (ListOffsets by time).
-    ///
-    /// # Errors
-    /// Fails if the data to search is lost, the log was deleted, or the disk read fails.
-    pub async fn offset_for_time(
-        &self,
-        timestamp: i64,
-    ) -> Result<Option<TimestampedOffset>, ReadError> {
-        let mut from = self.log_start_offset().get();
-        loop {
-            let base = self.with_state(|state| {
-                let later = state.segments.iter().filter(|it| it.end > from);
-                later.filter(|it| it.max_timestamp >= timestamp).map(|it| it.base).next()
-            });
-            let Some(base) = base else { return Ok(None) };
-            let mut at = from.max(base);
-            while let Some(regions) = self.regions_for_time(base, at, timestamp).await? {
-                if let Some(found) = regions.find_time(timestamp, from) {
-                    return Ok(Some(found));
-                }
-                at = regions.end_offset;
-            }
-            let end = self.with_state(|state| state.segment(base).map(|it| it.end));
-            from = end.unwrap_or(base + 1).max(from + 1);
-        }
-    }
-}
-
-impl Regions {
-    /// The first record at or above offset `from` whose timestamp is at least `timestamp`.
-    fn find_time(&self, timestamp: i64, from: i64) -> Option<TimestampedOffset> {
-        let mut next = 0;
-        for entry in &self.entries {
-            if entry.max_timestamp < timestamp {
-                continue;
-            }
-            let start = (entry.position - self.start) as usize;
-            for placed in BatchIter::new(&self.block[start..], entry.position, next) {
-                next = placed.next_offset();
-                if placed.header.max_timestamp() < timestamp || next <= from {
-                    continue;
-                }
-                let Ok(batch) = RawBatch(placed.bytes).check() else { continue };
-                if let Some(found) = first_record_at_or_after(&batch, timestamp, from) {
-                    return Some(found);
-                }
-            }
-        }
-        None
-    }
-}
-
-/// Maximum decompressed size of a batch in a timestamp lookup.
-const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
-
-/// The first record of a batch whose timestamp is at least `timestamp` and whose offset is at least
-/// `from`.
-pub fn first_record_at_or_after(
-    batch: &CheckedBatch<'_>,
-    timestamp: i64,
-    from: i64,
-) -> Option<TimestampedOffset> {
-    let whole = |timestamp| {
-        let offset = offset(batch.base_offset().get().max(from));
-        Some(TimestampedOffset { timestamp, offset })
-    };
-    if batch.is_log_append_time() {
-        return whole(batch.max_timestamp());
-    }
-    let decompressed;
-    let mut records = match batch.compression() {
-        Compression::None => batch.records(),
-        codec => {
-            match decompress(codec, batch.record_bytes(), DECOMPRESSED_BYTES_MAX) {
-                Ok(bytes) => decompressed = bytes,
-                Err(_) => return whole(batch.max_timestamp()),
-            }
-            Records::new(batch.header(), &decompressed)
-        }
-    };
-    records.find_map(|record| {
-        let record = record.ok()?;
-        let (at, when) = (record.offset, record.timestamp);
-        (when >= timestamp && at >= from)
-            .then(|| TimestampedOffset { timestamp: when, offset: offset(at) })
-    })
 }

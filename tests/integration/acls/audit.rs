@@ -32,7 +32,7 @@ use crate::fixture::{Fixture, end_cluster, is_apache_kafka, now_ms, start_cluste
 use crate::wire::{Client, batch};
 
 /// The APIs that change state when authorized.
-const CHANGES: [Api; 21] = [
+const CHANGES: [Api; 22] = [
     Api::CreateTopics,
     Api::CreatePartitions,
     Api::AlterConfigs,
@@ -41,6 +41,7 @@ const CHANGES: [Api; 21] = [
     Api::DeleteTopics,
     Api::RestoreTopic,
     Api::PurgeTopic,
+    Api::RotateClusterKey,
     Api::DeleteGroups,
     Api::OffsetDelete,
     Api::AlterShareGroupOffsets,

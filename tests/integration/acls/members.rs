@@ -7,6 +7,8 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
+use metadata::Image;
+use metadata::backup::Backup;
 use protocol::ErrorCode;
 use protocol::kafka::Api;
 use protocol::kafka::create_topics::{
@@ -16,6 +18,7 @@ use protocol::kafka::produce::{ProduceRequest, ProduceResponse};
 use protocol::native::error_response::ErrorResponse;
 use protocol::native::kafka_call::KafkaCallRequest;
 use protocol::native::{Encoder, Frame, FrameError, handshake, replica};
+use ring::hmac;
 use tests::cluster::{Cluster, ClusterSpec};
 use tests::paths;
 use tests::seeded::SeededRng;
@@ -91,6 +94,17 @@ pub(crate) fn error_code_of(response: &[u8]) -> ErrorCode {
     ErrorResponse::read(&Frame::parse(response).unwrap()).unwrap().unwrap().code
 }
 
+/// Authenticates to broker 1 with `key`. Returns the connection, and whether the key was accepted.
+fn prove(port: u16, key: &[u8]) -> (Peer, bool) {
+    let mut peer = Peer::connect(port);
+    let response = peer.call(-1, 0, &[]);
+    let challenge = Frame::parse(&response).unwrap().payload();
+    let statement = [&b"corelog broker"[..], &1_i32.to_be_bytes(), challenge].concat();
+    let proof = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), &statement);
+    let response = peer.call(-1, 1, proof.as_ref());
+    (peer, ErrorResponse::read(&Frame::parse(&response).unwrap()).unwrap().is_none())
+}
+
 #[test]
 fn s25_only_brokers_may_use_inter_broker_apis() {
     if is_apache_kafka() {
@@ -121,7 +135,7 @@ fn s25_only_brokers_may_use_inter_broker_apis() {
     let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
     let response = clients[0].call(Api::CreateTopics, 7, &request);
     assert_eq!(response.read::<CreateTopicsResponse<'_>>().topics[0].error_code, ErrorCode::None);
-    for index in 0..2 {
+    let mut replicate = |index| {
         let write = |client: &mut Client| {
             let records = batch(&[0]);
             let request =
@@ -132,7 +146,8 @@ fn s25_only_brokers_may_use_inter_broker_apis() {
         };
         // The other broker receives the topic's metadata slightly later.
         until("a partition is replicated", || clients.iter_mut().any(write));
-    }
+    };
+    (0..2).for_each(&mut replicate);
 
     // A peer that claims to be a broker must prove it, regardless of its ACLs.
     let port = cluster.brokers[0].plan.native;
@@ -158,6 +173,20 @@ fn s25_only_brokers_may_use_inter_broker_apis() {
         assert_eq!(error_code_of(&peer.call(-1, 1, proof)), ErrorCode::ClusterAuthorizationFailed);
         assert!(peer.is_closed());
     }
+
+    // A backup has the key. After a rotation, that key neither opens a connection nor keeps one.
+    let file = dir.join("backup");
+    cluster.command(&["backup", file.to_str().unwrap()]).unwrap();
+    let backup = Backup::decode(&std::fs::read(file).unwrap()).unwrap();
+    let key = Image::restore(backup.version, &backup.records).unwrap().member_key().unwrap();
+    let (mut intruder, is_accepted) = prove(port, &key.0);
+    assert!(is_accepted);
+    cluster.command(&["rotate-key"]).unwrap();
+    until("the old key is rejected", || !prove(port, &key.0).1);
+    let call = KafkaCallRequest { api: markers, version: 1 };
+    intruder.0.write_all(call.encode(0, 3, &mut Encoder::new()).unwrap()).unwrap();
+    assert!(intruder.is_closed());
+    (0..2).for_each(&mut replicate);
     drop(cluster);
     std::fs::remove_dir_all(&dir).unwrap();
 }

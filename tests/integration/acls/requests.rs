@@ -527,6 +527,7 @@ pub(crate) fn code(client: &mut Client, api: Api) -> i16 {
             telemetry::code(client, api)
         }
         Api::RestoreTieredTopic
+        | Api::RotateClusterKey
         | Api::UnregisterBroker
         | Api::UnregisterController
         | Api::AddRaftVoter

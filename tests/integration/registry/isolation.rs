@@ -60,6 +60,9 @@ fn the_services_process_is_restarted_and_ends_with_its_broker() {
     assert_eq!(registry.get("/subjects"), json!(["s0", "s1", "s2"]));
     assert_eq!(fixture.plan.metric("corelog_services_restarts_total").unwrap(), 3.0);
     fixture.await_log("SIGKILL");
+    eventually("the memory metric", || {
+        fixture.plan.metric("corelog_services_memory_bytes").unwrap() > 1e6
+    });
 
     let nice = |pid| stat(pid)[NICE].parse::<i32>().unwrap();
     assert_eq!(nice(pid), 19.min(nice(fixture.broker().pid()) + 5));

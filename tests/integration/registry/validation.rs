@@ -269,3 +269,20 @@ fn validation_bounds_the_decompression_of_one_request() {
     assert!(codes[appended..].iter().all(|code| *code == NOT_ENOUGH_REPLICAS), "{codes:?}");
     assert_eq!(wire.produce("t", 0, &batch).unwrap().0, 0, "the retry is accepted");
 }
+
+#[test]
+fn costly_batches_are_validated_to_their_end() {
+    if is_apache_kafka() {
+        return;
+    }
+    let (fixture, registry) = start("validation-costly", "");
+    let mut wire = fixture.connect();
+    assert_eq!(wire.create_topic("t", 1, &[VALUES]).unwrap(), 0);
+    let id = registry.register("t-value", &avro(&["a"]));
+    let mut large = framed(id);
+    large.resize(5 << 20, 0);
+    for (last, code) in [(id + 1, INVALID_RECORD), (id, 0)] {
+        let records = [(None, Some(&large[..]), None), (None, Some(&framed(last)), None)];
+        assert_eq!(wire.produce("t", 0, &batch(Compression::Zstd, &records)).unwrap().0, code);
+    }
+}

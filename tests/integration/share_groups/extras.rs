@@ -263,6 +263,22 @@ fn key_ordering_allows_one_record_in_flight_per_key() {
 }
 
 #[test]
+fn key_ordering_applies_to_batches_that_another_thread_decodes() {
+    if is_apache_kafka() {
+        return;
+    }
+    let (server, mut client) = begin(&[("share.ordering", "key")]);
+    write(&mut client, &keyed(&["a"], ("", "")));
+    write(&mut client, &crate::costly_requests::costly_batch(Some(b"b"), now_ms()));
+    let mut one = Member::join(&server, "one");
+    assert_eq!(one.fetch(9), [(0, 0, 1)]);
+    assert_eq!(one.fetch(9), [(1, 1, 1)]);
+    assert_eq!(one.fetch(9), []);
+    assert_eq!(one.acknowledge(&[(0, 1, ACCEPT)]), ErrorCode::None);
+    assert_eq!(one.fetch(9), [(2, 2, 1)]);
+}
+
+#[test]
 fn redelivery_delay_and_scheduled_delivery_are_honored() {
     let (server, mut client) =
         begin(&[("share.redelivery.delay.ms", "700"), ("share.deliver.at.header", "due")]);

@@ -1,6 +1,7 @@
 //! A delayed EndTxn request must not end the next transaction (KAFKA-17754).
 
 use super::*;
+use crate::wait::until;
 
 /// Without a new epoch per transaction, a delayed EndTxn could end the next transaction
 /// (KAFKA-17754).
@@ -100,4 +101,76 @@ fn batch_does_not_overtake_a_delayed_one_after_an_empty_transaction() {
     assert_eq!(producer.send("second"), ErrorCode::NotLeaderOrFollower);
     producer.sequence = 0;
     assert_eq!(["first", "second"].map(|it| producer.send(it)), [ErrorCode::None; 2]);
+}
+
+/// An abort that overtook a deferred batch would let the next transaction commit that batch.
+#[test]
+fn marker_waits_for_the_deferred_batches_of_its_partition() {
+    let server = server();
+    if server.is_kafka() {
+        return;
+    }
+    let mut producer = Producer::begin(&server, "a", TxnVersion::V1, 60_000);
+    assert_eq!(producer.send("1"), ErrorCode::None);
+    let records = crate::costly_requests::costly_batch(None, now_ms());
+    let mut request = produce_request("t", 0, &records);
+    let partitions = &mut request.topic_data[0].partition_data;
+    partitions.resize(20, partitions[0].clone());
+    let mut other = server.connect();
+    let pending = other.send(Api::Produce, 12, &request);
+    until("the batches are deferred", || {
+        server.plan.metric("corelog_produce_deferred_batches_total").unwrap() >= 20.0
+    });
+    assert_eq!(producer.end(false), ErrorCode::None);
+    other.receive(pending);
+    until("the marker is written", || latest(&mut other, 1) == 42);
+    let partitions = vec![FetchPartition {
+        fetch_offset: 41,
+        partition_max_bytes: 1 << 20,
+        ..FetchPartition::default()
+    }];
+    let topics = vec![FetchTopic { topic: "t", partitions, ..FetchTopic::default() }];
+    let request = FetchRequest { replica_id: -1, topics, ..FetchRequest::default() };
+    let response = other.call(Api::Fetch, 11, &request);
+    let last = response.read::<FetchResponse<'_>>().responses[0].partitions[0].records.unwrap();
+    assert!(RawBatch(last).check().unwrap().is_control(), "the marker is the last batch");
+}
+
+/// In version 1, only its arrival time shows that the batch is not part of the next transaction.
+#[test]
+fn batch_that_waited_in_the_broker_during_an_abort_is_not_committed_later() {
+    if is_apache_kafka() {
+        return;
+    }
+    let server =
+        Server::start_with(&["--shards", "1"], "[limits]\nrequest-memory-bytes = 300000\n");
+    for topic in ["t", "busy"] {
+        assert_eq!(server.connect().create(topic, 1, &[]), ErrorCode::None);
+    }
+    let mut producer = Producer::begin(&server, "a", TxnVersion::V1, 60_000);
+    assert_eq!(producer.send("1"), ErrorCode::None);
+    // Deferred batches fill their memory, so that large requests have to wait.
+    let (costly, padding) = (crate::costly_requests::costly_batch(None, now_ms()), [0; 50_000]);
+    let mut request = produce_request("busy", 0, &costly);
+    let partitions = &mut request.topic_data[0].partition_data;
+    partitions.resize(40, partitions[0].clone());
+    partitions[39].records = Some(&padding);
+    let mut others: Vec<_> = (0..20).map(|_| server.connect()).collect();
+    for other in &mut others {
+        other.send(Api::Produce, 12, &request);
+    }
+    until("the batches are deferred", || {
+        server.plan.metric("corelog_produce_deferred_batches_total").unwrap() >= 700.0
+    });
+    let requests = || server.plan.metric("corelog_api_requests_total").unwrap();
+    let before = requests();
+    let mut late = Producer { client: server.connect(), id: "a".to_owned(), ..producer };
+    std::thread::scope(|scope| {
+        scope.spawn(|| late.produce(&"x".repeat(100_000)));
+        until("the broker has read the request", || requests() > before);
+        assert_eq!(producer.end(false), ErrorCode::None);
+        assert_eq!(with_retries(|| producer.add()), ErrorCode::None);
+    });
+    assert_eq!(producer.end(true), ErrorCode::None);
+    assert_eq!(settled(&mut server.connect()).values.len(), 0, "both records were aborted");
 }

@@ -118,7 +118,7 @@ impl ControllerConnection {
 
     /// Opens a separate connection to the coordinator at `address`.
     pub(super) async fn connect(&self, address: &str) -> Result<Peer, ClientError> {
-        Peer::connect(&self.world, address, self.config.clone()).await
+        Peer::connect_to_coordinator(&self.world, address, self.config.clone()).await
     }
 
     /// Returns the configured addresses of the coordinators.
@@ -170,7 +170,7 @@ pub(crate) async fn find_cluster(
     let mut last_logged = None;
     loop {
         for address in &membership.coordinators {
-            match Peer::connect(world, address, config.clone()).await {
+            match Peer::connect_to_coordinator(world, address, config.clone()).await {
                 Ok(peer) if peer.cluster_id().is_empty() => {}
                 Ok(peer) => {
                     return match formats::too_new(peer.formats(), formats::NEWEST) {

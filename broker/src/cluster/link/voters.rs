@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use client::ClientError;
+use client::{ChannelError, ClientError};
 use futures_util::future::join_all;
+use inspect::certificates::CertificateStatus;
 use inspect::cluster::CoordinatorStatus;
 use protocol::native::quorum::{Member, QuorumRequest, QuorumResponseView};
 use protocol::native::{Frame, FrameError};
@@ -13,6 +14,8 @@ use runtime::World;
 use super::{ControllerLink, REQUEST_TIMEOUT};
 use crate::cluster::quorum::{self, Voter};
 
+/// How rustls begins its message when it rejects the peer's certificate.
+const INVALID_CERTIFICATE: &str = "invalid peer certificate";
 /// How long a status query waits for a coordinator's response.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -78,6 +81,29 @@ impl ControllerLink {
                 log_end_offset: None,
             };
         addresses.iter().zip(responses).map(status).collect()
+    }
+
+    /// Connects to each coordinator to read its certificate. Skips one that does not respond.
+    pub(crate) async fn coordinator_certificates(&self, world: &World) -> Vec<CertificateStatus> {
+        let probe = async |CoordinatorStatus { id, address, .. }| {
+            let peer = world.timeout(STATUS_TIMEOUT, self.requests.connect(&address)).await.ok()?;
+            let expires_in_ms = match peer {
+                // The broker in the same process reports the certificate that they share.
+                Ok(peer) if peer.broker_id().is_some() => return None,
+                Ok(peer) => Ok(peer.certificate_validity()?.not_after_ms() - world.wall_ms()),
+                Err(ClientError::Channel(ChannelError::Connect { reason, .. }))
+                    if reason.starts_with(INVALID_CERTIFICATE) =>
+                {
+                    Err(reason)
+                }
+                Err(_) => return None,
+            };
+            let id = id.map_or(String::new(), |id| format!(" {id}"));
+            let node = format!("coordinator{id} at {address}");
+            Some(CertificateStatus { node, listener: None, expires_in_ms })
+        };
+        let coordinators = self.coordinator_status(world).await;
+        join_all(coordinators.into_iter().map(probe)).await.into_iter().flatten().collect()
     }
 
     /// Returns the ids of the brokers that share a process with the coordinators at `addresses`.

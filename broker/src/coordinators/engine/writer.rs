@@ -18,7 +18,7 @@ use runtime::sync::Notify;
 use storage::TransactionEnd;
 
 use crate::partitions::append::{PendingProduce, until_committed};
-use crate::partitions::partition::{Acks, BatchOrigin};
+
 use crate::shard::Shard;
 use crate::shard::latency::trace::WriteTimes;
 
@@ -191,7 +191,7 @@ async fn append<T>(
         }
     }
     let frame = Bytes::from(builder.take(Vec::new()).map_err(too_large)?);
-    let mut appending = PendingProduce::new(Acks::InSync, BatchOrigin::Broker);
+    let mut appending = PendingProduce::of_coordinator(shard);
     appending.set_timeout(COMMIT_TIMEOUT_MS);
     appending.append(shard, partition, &frame, &frame);
     appending.dispatch(shard);

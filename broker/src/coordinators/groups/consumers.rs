@@ -4,17 +4,17 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use metadata::acl::{Operation, ResourceType};
-use metadata::{Image, Resource};
-use protocol::{ErrorCode, TopicId};
+use metadata::Resource;
+use protocol::ErrorCode;
+use runtime::sync::OneshotReceiver;
 use uuid::Builder;
 
 use super::consumer::{
-    ConsumerHeartbeat, ConsumerHeartbeatResult, GroupError, Partitions, TopicCatalog,
-    compile_topic_regex,
+    ConsumerHeartbeat, ConsumerHeartbeatResult, GroupError, Partitions, RegexMatches,
+    SUBSCRIPTIONS_TOO_COSTLY,
 };
-use super::migration;
 use super::state::GroupPartition;
+use super::{migration, regexes};
 use crate::coordinators::engine::with_coordinator;
 use crate::shard::Shard;
 use crate::shard::acl_subject::AclSubject;
@@ -50,43 +50,72 @@ pub(crate) async fn heartbeat(
     let result =
         with_coordinator(shard, &group, move |owner_shard, context: Rc<GroupPartition>| {
             // Submit outside the future, so that heartbeats are processed in arrival order.
-            let submitted = submit_heartbeat(&owner_shard, &context, request);
+            let submitted = match new_regex(&context, &request) {
+                None => Ok(submit_heartbeat(&owner_shard, &context, request, None)),
+                Some(_) => Err(request),
+            };
             async move {
-                match submitted {
-                    Ok(response) => {
-                        let response =
-                            response.await.map_err(|_closed| ErrorCode::NotCoordinator)?;
-                        if response.code == ErrorCode::GroupMaxSizeReached {
-                            limits::reached(&owner_shard, Limit::ConsumerGroupSize);
-                        }
-                        Ok(response)
-                    }
-                    Err(error) => Ok(ConsumerHeartbeatResult::error(error)),
+                let submitted = match submitted {
+                    Ok(submitted) => submitted,
+                    Err(request) => resolve_and_submit(&owner_shard, &context, request).await,
+                };
+                let response = match submitted {
+                    Ok(response) => response.await.map_err(|_closed| ErrorCode::NotCoordinator)?,
+                    Err(error) => ConsumerHeartbeatResult::error(error),
+                };
+                if response.message == Some(SUBSCRIPTIONS_TOO_COSTLY.message) {
+                    limits::reached(&owner_shard, Limit::SubscriptionCost);
+                } else if response.code == ErrorCode::GroupMaxSizeReached {
+                    limits::reached(&owner_shard, Limit::ConsumerGroupSize);
                 }
+                Ok(response)
             }
         });
     result.await.unwrap_or_else(|code| ConsumerHeartbeatResult::error(code.into()))
 }
 
-fn submit_heartbeat(
-    shard: &Shard,
-    context: &GroupPartition,
+/// Returns the request's regular expression if it must be resolved before the request is submitted.
+fn new_regex<'a>(context: &GroupPartition, request: &'a HeartbeatRequest) -> Option<&'a str> {
+    let regex = request.topic_regex.as_deref().filter(|it| !it.is_empty() && request.epoch >= 0)?;
+    let is_new = context.consumer_state(&request.group, |group| !group.has_regex(regex));
+    // Only a join creates a consumer group.
+    is_new.unwrap_or(request.epoch == 0).then_some(regex)
+}
+
+async fn resolve_and_submit(
+    shard: &Rc<Shard>,
+    context: &Rc<GroupPartition>,
     request: HeartbeatRequest,
-) -> Result<runtime::sync::OneshotReceiver<ConsumerHeartbeatResult>, GroupError> {
-    let group = request.group.clone();
-    if request.epoch == 0 {
-        // An invalid request must not change the group's protocol.
-        if let Some(topic_regex) = &request.topic_regex {
-            compile_topic_regex(topic_regex)?;
-        }
+) -> Result<OneshotReceiver<ConsumerHeartbeatResult>, GroupError> {
+    let _turn = shard.groups.regex_turn.acquire(1).await;
+    // Another member may have added the same regular expression in the meantime.
+    let matches = match new_regex(context, &request) {
+        Some(regex) => Some(regexes::resolve(shard, regex, request.who.as_deref()).await),
+        None => None,
+    };
+    let matches = matches.transpose().map_err(|error| GroupError {
+        code: ErrorCode::InvalidRegularExpression,
+        message: error.message(),
+    })?;
+    context.check_serving()?;
+    submit_heartbeat(shard, context, request, matches)
+}
+
+fn submit_heartbeat(
+    shard: &Rc<Shard>,
+    context: &Rc<GroupPartition>,
+    mut request: HeartbeatRequest,
+    regex_matches: Option<RegexMatches>,
+) -> Result<OneshotReceiver<ConsumerHeartbeatResult>, GroupError> {
+    let (group, who, joins) = (request.group.clone(), request.who.take(), request.epoch == 0);
+    if joins {
         migration::ensure_consumer_group(shard, context, &group)?;
     }
-    let topics = AuthorizedTopics { shard, image: shard.view.image(), who: request.who.clone() };
-    let heartbeat = to_heartbeat(shard, context, request);
-    let joins = heartbeat.epoch == 0;
+    let heartbeat = ConsumerHeartbeat { regex_matches, ..to_heartbeat(shard, context, request) };
+    let (member_id, image) = (Rc::clone(&heartbeat.member_id), shard.view.image());
     let (waiter, response) = context.await_heartbeat();
     let submitted = context.with_consumer(shard, &group, |consumer, now, out| {
-        consumer.heartbeat(now, waiter, heartbeat, &topics, out);
+        consumer.heartbeat(now, waiter, heartbeat, &*image, out);
     });
     submitted.map_err(|code| GroupError {
         code,
@@ -95,6 +124,7 @@ fn submit_heartbeat(
     if joins {
         context.observe_size(shard, &group);
     }
+    regexes::refresh_if_due(shard, context, &group, &member_id, who);
     Ok(response)
 }
 
@@ -130,6 +160,7 @@ fn to_heartbeat(
             .topic_names
             .map(|topic_names| topic_names.into_iter().map(Rc::from).collect()),
         topic_regex: text(request.topic_regex),
+        regex_matches: None,
         assignor: text(request.assignor),
         owned: request.owned,
         session_timeout: millis(
@@ -140,39 +171,5 @@ fn to_heartbeat(
             "consumer.heartbeat.interval.ms",
             context.machine.settings.consumer_config.heartbeat_interval,
         ),
-    }
-}
-
-/// Topic metadata filtered for one member: its regular expressions match only topics it is
-/// authorized to describe.
-struct AuthorizedTopics<'a> {
-    shard: &'a Shard,
-    image: Rc<Image>,
-    who: Option<Arc<AclSubject>>,
-}
-
-impl TopicCatalog for AuthorizedTopics<'_> {
-    fn version(&self) -> i64 {
-        TopicCatalog::version(&*self.image)
-    }
-
-    fn find(&self, name: &str) -> Option<(TopicId, u32)> {
-        self.image.find(name)
-    }
-
-    fn name(&self, id: TopicId) -> Option<Rc<str>> {
-        self.image.name(id)
-    }
-
-    fn for_each_name(&self, visit: &mut dyn FnMut(&Rc<str>)) {
-        let acls = self.shard.view.acls();
-        self.image.for_each_name(&mut |name| {
-            let is_authorized = |who: &AclSubject| {
-                who.is_allowed(&acls, Operation::Describe, ResourceType::Topic, name)
-            };
-            if self.who.as_deref().is_none_or(is_authorized) {
-                visit(name);
-            }
-        });
     }
 }

@@ -1,5 +1,6 @@
 //! Deletes expired offsets, empty groups, and the offsets of deleted topics.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
@@ -66,17 +67,20 @@ fn delete_expired_offsets(context: &GroupPartition, shard: &Shard) {
 /// Returns the partitions whose committed offsets have expired (KIP-211).
 fn expired_offsets(group: &Group, now_ms: i64, retention_ms: i64) -> Vec<NamedPartition> {
     let is_expired = |since_ms: i64| now_ms.saturating_sub(since_ms) >= retention_ms;
+    let subscribed = LazyCell::new(|| group.kind.subscribed_topics());
+    let is_unused = |topic: &str| subscribed.as_ref().is_some_and(|all| !all.contains(topic));
     let classic = match &group.kind {
         GroupKind::Classic(classic) => classic,
         GroupKind::Consumer(consumer) => {
+            let state = consumer.state();
             let due = |topic: &str, committed: &OffsetAndMetadata| {
-                let used_ms = match consumer.state() {
+                let used_ms = match state {
                     consumer::ConsumerGroupState::Empty => {
                         committed.commit_ms.max(consumer.empty_since_ms())
                     }
                     _ => committed.commit_ms,
                 };
-                !consumer.is_subscribed(topic) && is_expired(used_ms)
+                is_expired(used_ms) && is_unused(topic)
             };
             return due_partitions(group, due);
         }
@@ -86,7 +90,7 @@ fn expired_offsets(group: &Group, now_ms: i64, retention_ms: i64) -> Vec<NamedPa
                     true => committed.commit_ms.max(streams.empty_since_ms()),
                     false => committed.commit_ms,
                 };
-                !streams.is_subscribed(topic) && is_expired(used_ms)
+                is_expired(used_ms) && is_unused(topic)
             };
             return due_partitions(group, due);
         }
@@ -102,7 +106,7 @@ fn expired_offsets(group: &Group, now_ms: i64, retention_ms: i64) -> Vec<NamedPa
                 is_expired(committed.commit_ms.max(classic.state_since_ms()))
             }
             (ClassicGroupState::Stable, Some(_)) => {
-                classic.is_subscribed(topic) == Some(false) && is_expired(committed.commit_ms)
+                is_expired(committed.commit_ms) && is_unused(topic)
             }
             _ => false,
         },

@@ -1,5 +1,7 @@
 //! The group types that the group coordinator supports.
 
+use std::collections::BTreeSet;
+
 use runtime::Nanos;
 
 use super::classic::ClassicGroup;
@@ -66,6 +68,16 @@ impl GroupKind {
             Self::Consumer(group) => group.epoch(),
             Self::Share(group) => group.epoch(),
             Self::Streams(group) => group.epoch(),
+        }
+    }
+
+    /// The topics that the members subscribe to, or `None` if that is unknown.
+    pub(super) fn subscribed_topics(&self) -> Option<BTreeSet<&str>> {
+        match self {
+            Self::Classic(group) => group.subscribed_topics(),
+            Self::Consumer(group) => group.subscribed_topics(),
+            Self::Share(group) => Some(group.subscribed_topics()),
+            Self::Streams(group) => Some(group.subscribed_topics()),
         }
     }
 

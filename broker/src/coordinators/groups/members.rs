@@ -19,6 +19,10 @@ use crate::shard::limits::{self, Limit};
 
 /// Maximum length of the client ID or instance ID prefix in a generated member ID.
 const PREFIX_BYTES_MAX: usize = 200;
+/// Maximum number of protocols of a member. A join compares each with those of every other member.
+const PROTOCOLS_MAX: usize = 16;
+/// Maximum length of a protocol name or type. Every response of a generation repeats both.
+const PROTOCOL_NAME_BYTES_MAX: usize = 255;
 
 /// A JoinGroup request in a form that can be sent between shards.
 #[derive(Debug, Clone)]
@@ -83,9 +87,11 @@ pub(crate) async fn join(shard: &Rc<Shard>, request: JoinRequest) -> JoinResult 
                     context.observe_size(&owner_shard, &group);
                     let joined = response.await.map_err(|_closed| ErrorCode::NotCoordinator)?;
                     if joined.code == ErrorCode::GroupMaxSizeReached {
-                        let limit = match context.is_consumer(&group) {
-                            true => Limit::ConsumerGroupSize,
-                            false => Limit::ClassicGroupSize,
+                        let size_max = context.machine.settings.consumer_config.size_max;
+                        let limit = match context.consumer_state(&group, |it| it.size()) {
+                            Some(size) if size < size_max => Limit::SubscriptionCost,
+                            Some(_) => Limit::ConsumerGroupSize,
+                            None => Limit::ClassicGroupSize,
                         };
                         limits::reached(&owner_shard, limit);
                     }
@@ -107,7 +113,11 @@ fn check_join(shard: &Shard, request: &JoinRequest) -> Result<(), ErrorCode> {
         return Err(ErrorCode::InvalidSessionTimeout);
     }
     let bytes: usize = request.protocols.iter().map(|(name, bytes)| name.len() + bytes.len()).sum();
-    if bytes > MEMBER_BYTES_MAX {
+    let mut names = request.protocols.iter().map(|(name, _)| name).chain([&request.protocol_type]);
+    if bytes > MEMBER_BYTES_MAX
+        || request.protocols.len() > PROTOCOLS_MAX
+        || names.any(|name| name.len() > PROTOCOL_NAME_BYTES_MAX)
+    {
         return Err(ErrorCode::InvalidRequest);
     }
     Ok(())

@@ -6,7 +6,7 @@ use protocol::ErrorCode;
 use protocol::kafka::group_log::GroupKey;
 
 use super::classic::ClassicGroup;
-use super::consumer::{ConsumerGroup, GroupError};
+use super::consumer::{ConsumerGroup, GroupError, SUBSCRIPTIONS_TOO_COSTLY};
 use super::ensure_group;
 use super::state::Completion;
 use super::state::{Group, GroupKind, GroupPartition};
@@ -80,6 +80,9 @@ pub(super) fn ensure_consumer_group(
             let new =
                 ConsumerGroup::from_classic(id, config, migrating, image.as_ref(), shard.now());
             let new = new.ok_or(NO_UPGRADE)?;
+            if new.is_too_costly() {
+                return Err(SUBSCRIPTIONS_TOO_COSTLY);
+            }
             classic.fail_pending_requests(&mut actions);
             tracing::info!(members, "upgraded classic group to the consumer protocol");
             new

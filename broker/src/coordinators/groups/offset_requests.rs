@@ -9,7 +9,7 @@ use protocol::kafka::group_log::{GroupKey, GroupValue};
 use protocol::{ErrorCode, PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicPartition};
 use runtime::sync::oneshot;
 
-use super::classic::{ClassicGroupState, MemberIdentity};
+use super::classic::MemberIdentity;
 use super::offsets::{OffsetAndMetadata, Offsets};
 use super::state::Completion;
 use super::state::{GroupKind, GroupPartition};
@@ -271,9 +271,14 @@ pub(crate) async fn fetch(
             _ => {}
         }
         let offsets = group.map(|group| &group.offsets);
+        let unstable = offsets
+            .filter(|_| fetch.require_stable)
+            .into_iter()
+            .flat_map(Offsets::pending_partitions);
+        let unstable: BTreeSet<(&str, i32)> =
+            unstable.map(|(topic, index)| (&**topic, *index)).collect();
         let to_entry = |topic: &str, index: i32, found: Option<&OffsetAndMetadata>| {
-            let is_pending = |offsets: &Offsets| offsets.is_pending(topic, index);
-            if fetch.require_stable && offsets.is_some_and(is_pending) {
+            if unstable.contains(&(topic, index)) {
                 return (index, Err(ErrorCode::UnstableOffsetCommit));
             }
             (index, Ok(found.cloned()))
@@ -331,20 +336,13 @@ pub(crate) async fn delete_offsets(
             let groups = context.machine.groups.borrow();
             let group = groups.get(id.as_str()).ok_or(ErrorCode::GroupIdNotFound)?;
             let pending: BTreeSet<_> = group.offsets.pending_partitions().collect();
+            // If the members' subscriptions are unknown, any offset may be in use.
+            let subscribed = group.kind.subscribed_topics().ok_or(match group.kind {
+                GroupKind::Consumer(_) => ErrorCode::CoordinatorLoadInProgress,
+                _ => ErrorCode::NonEmptyGroup,
+            })?;
             for (topic, partitions) in &topics {
-                let in_use = match &group.kind {
-                    GroupKind::Consumer(consumer) => consumer.is_subscribed(topic),
-                    GroupKind::Share(share) => share.is_subscribed(topic),
-                    GroupKind::Streams(streams) => streams.is_subscribed(topic),
-                    GroupKind::Classic(classic) => {
-                        match (classic.state(), classic.is_subscribed(topic)) {
-                            (ClassicGroupState::Empty, _) => false,
-                            (_, Some(in_use)) => in_use,
-                            // The members' subscriptions are unknown, so any offset may be in use.
-                            (_, None) => return Err(ErrorCode::NonEmptyGroup),
-                        }
-                    }
-                };
+                let in_use = subscribed.contains(topic.as_str());
                 codes.push(if in_use {
                     ErrorCode::GroupSubscribedToTopic
                 } else {

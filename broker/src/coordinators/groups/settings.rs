@@ -71,6 +71,7 @@ impl Settings {
                     "group.consumer.heartbeat.interval.ms",
                 )),
                 size_max: size("group.consumer.max.size"),
+                cost_max: config.limits.group_subscription_cost_max,
                 assignors: Assignor::list(&text("group.consumer.assignors")),
             }),
             streams_session: Duration::from_millis(unsigned("group.streams.session.timeout.ms")),

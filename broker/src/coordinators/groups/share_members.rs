@@ -11,13 +11,14 @@ use protocol::{ErrorCode, TopicId, TopicPartition};
 use runtime::TaskClass;
 use runtime::sync::{OneshotReceiver, oneshot};
 
-use super::consumer::{ConsumerHeartbeatResult, GroupError};
+use super::consumer::{ConsumerHeartbeatResult, GroupError, SUBSCRIPTIONS_TOO_COSTLY};
 use super::share::{ShareGroup, ShareHeartbeatParams, ShareMemberDescription};
 use super::state::{Completion, GroupKind, GroupPartition};
 use super::{Group, ensure_group};
 use crate::coordinators::engine::{self, with_coordinator};
 use crate::coordinators::shares;
 use crate::shard::Shard;
+use crate::shard::limits::{self, Limit};
 
 /// A ShareGroupHeartbeat request in a form that can be sent between shards. Fields that are `None`
 /// are unchanged.
@@ -56,10 +57,14 @@ pub(crate) async fn heartbeat(
                         submit_heartbeat(&owner_shard, &context, request)
                     }
                 };
-                match submitted {
-                    Ok(response) => response.await.map_err(|_closed| ErrorCode::NotCoordinator),
-                    Err(error) => Ok(ConsumerHeartbeatResult::error(error)),
+                let response = match submitted {
+                    Ok(response) => response.await.map_err(|_closed| ErrorCode::NotCoordinator)?,
+                    Err(error) => ConsumerHeartbeatResult::error(error),
+                };
+                if response.message == Some(SUBSCRIPTIONS_TOO_COSTLY.message) {
+                    limits::reached(&owner_shard, Limit::SubscriptionCost);
                 }
+                Ok(response)
             }
         });
     result.await.unwrap_or_else(|code| ConsumerHeartbeatResult::error(code.into()))
@@ -171,6 +176,7 @@ fn to_heartbeat(shard: &Shard, request: ShareHeartbeat) -> ShareHeartbeatParams 
         session_timeout: session_timeout(shard, &request.group),
         heartbeat_interval: duration(shard, &request.group, "share.heartbeat.interval.ms"),
         size_max: shard.shares.settings.size_max,
+        cost_max: shard.config.limits.group_subscription_cost_max,
     }
 }
 
@@ -366,13 +372,15 @@ pub(crate) async fn update_initialized_topics(
             let Some(Group { kind: GroupKind::Share(share), .. }) = groups.get_mut(&*id) else {
                 return Err(ErrorCode::GroupIdNotFound);
             };
-            let mut records = None;
+            if topics.is_empty() {
+                return Ok(());
+            }
             for (topic, metadata) in topics {
                 let metadata = metadata.map(|(name, partitions)| (Rc::from(name), partitions));
-                records = Some(share.set_initialized_topic(topic, metadata));
+                share.set_initialized_topic(topic, metadata);
             }
+            let records = share.encode_records();
             drop(groups);
-            let Some(records) = records else { return Ok(()) };
             let completion =
                 Completion::Offsets { group: Rc::from(id), changes: Vec::new(), done: Some(done) };
             context.write(&owner_shard, records, completion);

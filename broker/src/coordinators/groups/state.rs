@@ -414,8 +414,19 @@ impl GroupPartition {
 
     /// Whether a consumer group (KIP-848) with this ID exists.
     pub(crate) fn is_consumer(&self, id: &str) -> bool {
-        let groups = self.machine.groups.borrow();
-        groups.get(id).is_some_and(|group| matches!(group.kind, GroupKind::Consumer(_)))
+        self.consumer_state(id, |_| ()).is_some()
+    }
+
+    /// Runs `work`, which must cause no actions, on a consumer group (KIP-848) if it exists.
+    pub(super) fn consumer_state<T>(
+        &self,
+        id: &str,
+        work: impl FnOnce(&mut ConsumerGroup) -> T,
+    ) -> Option<T> {
+        match &mut self.machine.groups.borrow_mut().get_mut(id)?.kind {
+            GroupKind::Consumer(consumer) => Some(work(consumer)),
+            GroupKind::Classic(_) | GroupKind::Share(_) | GroupKind::Streams(_) => None,
+        }
     }
 
     fn with_group<T>(

@@ -30,7 +30,7 @@ use protocol::batch::records::{Header, Record};
 use protocol::{BrokerId, ErrorCode, PartitionIndex, TopicPartition};
 
 use super::partition::SharePartition;
-use super::records::{DecodedBatch, joined};
+use super::records::{DecodeError, DecodedBatch, joined};
 use super::window::{ArchivingRange, Window};
 use crate::controller_client::topics;
 use crate::partitions::append::append_internal;
@@ -158,6 +158,7 @@ pub(super) async fn archive(shard: &Rc<Shard>, share: &Rc<SharePartition>) {
             return;
         }
         while let Some(first) = dead.front().map(|it| it.first) {
+            shard.world.yield_if_needed().await;
             let Ok(done) = copy(shard, share, first, &mut dead).await else { break };
             if share.update(shard, |window| window.mark_archived(&done)).is_err() {
                 return;
@@ -185,8 +186,11 @@ async fn copy(
     let Some(dlq_config) = share.settings(shard).dead_letters.clone() else {
         return Ok(dead.drain(..).collect());
     };
-    let source =
-        if dlq_config.copy_record { read_source_batch(shard, share, first).await } else { None };
+    let source = if dlq_config.copy_record {
+        read_source_batch(shard, share, first, dead).await
+    } else {
+        None
+    };
     // A read that failed because leadership was lost does not mean that the records were deleted.
     if !is_active_leader(shard, share) {
         return Err(Interrupted);
@@ -315,11 +319,13 @@ async fn deliver(
     Err(Interrupted)
 }
 
-/// Reads the batch that contains `offset`. Returns `None` if it was deleted or cannot be read.
+/// Reads the batch that contains `offset`, with at least the records that the next DLQ batch takes
+/// from `dead`. Returns `None` if it was deleted or cannot be read.
 async fn read_source_batch(
     shard: &Shard,
     share: &SharePartition,
     offset: i64,
+    dead: &VecDeque<ArchivingRange>,
 ) -> Option<DecodedBatch<'static>> {
     for _ in 0..TRIES_MAX {
         let read = || share.partition.visible(false).read(shard, offset, 1, true);
@@ -329,7 +335,15 @@ async fn read_source_batch(
             found = read().await;
         }
         if found.error != ErrorCode::KafkaStorageError {
-            return DecodedBatch::of(Cow::Owned(joined(&found.pieces).into_owned()));
+            let bytes = || Cow::Owned(joined(&found.pieces).into_owned());
+            let decoded = DecodedBatch::of(bytes(), shard.config.tuning.inline_cost_max);
+            if !matches!(decoded, Err(DecodeError::OverCost)) {
+                return decoded.ok();
+            }
+            let next = take(&mut dead.clone(), i64::MAX).into_iter().map(|it| (it.first, it.last));
+            let (bytes, next) = (bytes(), next.collect::<Vec<_>>());
+            let decode = move || Some(DecodedBatch::of(bytes, usize::MAX).ok()?.retain(&next));
+            return shard.world.compute(decode).await.ok()?;
         }
         let _outcome = shard.world.timeout(RETRY_BACKOFF, shard.until_stopping()).await;
     }
@@ -403,7 +417,7 @@ impl DlqWriter<'_> {
         encoding: Encoding,
     ) -> Result<bool, Interrupted> {
         let Self { shard, share, queue, .. } = *self;
-        let sent = match self.batch(entries, encoding) {
+        let sent = match self.batch(entries, encoding).await {
             Some(batch) => deliver(shard, share, queue, batch).await?,
             None => Err(ErrorCode::MessageTooLarge),
         };
@@ -429,7 +443,7 @@ impl DlqWriter<'_> {
     }
 
     /// Builds the DLQ batch. Returns `None` if it exceeds the maximum batch size.
-    fn batch(&self, entries: &[DlqRecord<'_>], encoding: Encoding) -> Option<Bytes> {
+    async fn batch(&self, entries: &[DlqRecord<'_>], encoding: Encoding) -> Option<Bytes> {
         let (image, key) = (self.shard.view.image(), &self.share.key);
         let topic = image.topic(key.partition.topic).map_or("", |it| &it.name);
         let partition = key.partition.index.to_string();
@@ -459,8 +473,11 @@ impl DlqWriter<'_> {
             let value = value.filter(|_| omitted.is_none());
             builder.append(key, value, &headers, self.shard.world.wall_ms()).ok()?;
         }
-        let mut bytes = Vec::new();
-        builder.build(&mut bytes).ok()?;
-        Some(Bytes::from(bytes))
+        let mut build = move || builder.take(Vec::new()).ok().map(Bytes::from);
+        match encoding {
+            // Only a record that exceeds the queue's limit is compressed, so it may be very large.
+            Encoding::Compressed => self.shard.world.compute(build).await.ok()?,
+            Encoding::Plain | Encoding::WithoutValue => build(),
+        }
     }
 }

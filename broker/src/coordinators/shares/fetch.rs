@@ -14,23 +14,24 @@ use metadata::acl::{Operation, ResourceType};
 use protocol::{ErrorCode, TopicPartition};
 use runtime::sync::Permit;
 use runtime::{Map, Nanos, ShardId};
-use storage::AbortedTransaction;
 
 use super::partition::SharePartition;
-use super::records;
 use super::sessions::ShareMemberKey;
 use super::settings::GroupSettings;
 use super::states::SharePartitionKey;
 use super::wakeup::{ObservedState, PendingAcks, wakeups};
-use super::window::{AcquireRequest, AcquiredRecords, Batch, Window};
+use super::window::{AcquireRequest, AcquiredRecords, Window};
 use crate::partitions::read::cancellation::CancellationToken;
-use crate::partitions::read::walk::{BatchIter, BatchPosition};
-use crate::partitions::read::{PartitionFetchResult, Tier, wait_for_any};
+use crate::partitions::read::walk::BatchIter;
+use crate::partitions::read::{Tier, wait_for_any};
 use crate::partitions::response::RecordSlice;
 use crate::partitions::tiered;
 use crate::shard::Shard;
 use crate::shard::acl_subject::AclSubject;
 use crate::shard::metrics::Count;
+use acquire::acquire_batches;
+
+mod acquire;
 
 /// The minimum and maximum size of one read from a partition.
 const READ_BYTES: Range<usize> = 16 * 1024..1024 * 1024;
@@ -38,6 +39,8 @@ const READ_BYTES: Range<usize> = 16 * 1024..1024 * 1024;
 pub(super) const REMOTE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Maximum number of consecutive reads of one partition that yield no acquirable records.
 const ROUNDS_MAX: usize = 100;
+/// How many partitions without records a fetch visits before it considers yielding.
+const PARTITIONS_PER_YIELD: usize = 256;
 /// The delay before reading again after [`ROUNDS_MAX`] such reads.
 const EMPTY_READ_BACKOFF: Duration = Duration::from_millis(1);
 
@@ -325,8 +328,11 @@ async fn acquire_local(
     }
     let member = &params.member.member;
     let mut parts = Vec::with_capacity(partitions.len());
-    let mut readable_topic = None;
+    let (mut readable_topic, mut has_decoded) = (None, false);
     for id in partitions {
+        if parts.len() % PARTITIONS_PER_YIELD == PARTITIONS_PER_YIELD - 1 || has_decoded {
+            shard.world.yield_if_needed().await;
+        }
         let may_read = readable_topic == Some(id.topic) || params.may_read(shard, *id);
         readable_topic = may_read.then_some(id.topic);
         let key = SharePartitionKey { group: Arc::clone(&params.member.group), partition: *id };
@@ -345,6 +351,7 @@ async fn acquire_local(
             }),
         };
         budget.subtract(&part);
+        has_decoded = part.bytes > 0 || part.seen.retry_at.is_some();
         parts.push(part);
     }
     parts
@@ -410,7 +417,10 @@ async fn acquire_from_partition(
         strict_limit: params.strict_limit,
     };
     let mut seen = ObservedState::default();
-    for _ in 0..ROUNDS_MAX {
+    for round in 0..ROUNDS_MAX {
+        if round > 0 {
+            shard.world.yield_if_needed().await;
+        }
         if !partition.serves_clients() {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
@@ -444,6 +454,11 @@ async fn acquire_from_partition(
             (seen.end, seen.retry_at) = (None, Some(until));
             break;
         }
+        if share.splitting.free() == 0 {
+            // Waiting here would hold fetch memory, which all consumers share.
+            (seen.end, seen.retry_at) = (None, Some(shard.world.now() + REMOTE_POLL_INTERVAL));
+            break;
+        }
         let bytes = estimate_read_bytes(share, &settings, from, budget);
         // The size estimate must not be the reason why a batch does not fit.
         let bytes = if params.at_least_one { bytes } else { budget.bytes };
@@ -467,7 +482,7 @@ async fn acquire_from_partition(
         if !share.readers.borrow().has(&request.member) {
             return Ok(FetchedSharePartition::session_ended());
         }
-        if let Some(part) = acquire_batches(shard, share, &settings, &request, from, found)? {
+        if let Some(part) = acquire_batches(shard, share, &settings, &request, from, found).await? {
             seen.is_drained = share.is_drained(&settings);
             return Ok(FetchedSharePartition { seen, ..part });
         }
@@ -510,83 +525,4 @@ fn estimate_read_bytes(
     let records = usize::try_from(reach.unwrap_or(budget.records)).unwrap_or(usize::MAX);
     let bytes = records.saturating_mul(share.record_bytes.get()).saturating_mul(5) / 4;
     bytes.clamp(READ_BYTES.start, READ_BYTES.end).min(budget.bytes)
-}
-
-/// Acquires the available records among the batches read at offset `from`, or returns `None` if
-/// there are none. The caller sets the result's `seen`.
-fn acquire_batches(
-    shard: &Rc<Shard>,
-    share: &Rc<SharePartition>,
-    settings: &GroupSettings,
-    request: &AcquireRequest,
-    from: i64,
-    mut found: PartitionFetchResult,
-) -> Result<Option<FetchedSharePartition>, ErrorCode> {
-    found.aborted.sort_unstable();
-    let mut positions = Vec::new();
-    let mut filter = TransactionFilter { aborted: &found.aborted, open: Vec::new() };
-    let walk = BatchIter::new(&found.pieces);
-    let (now, config) = (shard.now(), &settings.window_config);
-    let mut opened = Vec::new();
-    let acquired = if settings.inspects_records() {
-        positions.extend(walk);
-        share.update(shard, |it| {
-            let batches = positions.iter().map(|one| {
-                let free = it.available_ranges(one.first, one.last);
-                let (is_deliverable, seen) =
-                    (filter.is_deliverable(one), it.record_locations(&free));
-                records::FetchedBatch { position: one.clone(), is_deliverable, free, seen }
-            });
-            let batches = batches.collect();
-            let single =
-                records::split_into_records(&found.pieces, batches, (settings, now), &mut opened);
-            it.acquire(now.at, request, (from, single), config)
-        })?
-    } else {
-        let batches = walk.map(|one| {
-            let batch = Batch::whole(one.first, one.last, filter.is_deliverable(&one));
-            positions.push(one);
-            batch
-        });
-        share.update(shard, |it| it.acquire(now.at, request, (from, batches), config))?
-    };
-    if acquired.is_empty() {
-        return Ok(None);
-    }
-    share.readers.borrow_mut().served(&request.member);
-    let pieces = records::select_acquired(&found.pieces, &positions, &acquired, &opened);
-    let bytes = pieces.iter().map(|piece| piece.as_slice().len()).sum();
-    let read = positions.iter().map(|one| usize::try_from(one.last - one.first + 1).unwrap_or(0));
-    let record_bytes = positions.last().map_or(0, |one| one.bytes.end) / read.sum::<usize>().max(1);
-    let seen = ObservedState::default();
-    let part = FetchedSharePartition { error: ErrorCode::None, pieces, bytes, acquired, seen };
-    share.record_bytes.set(record_bytes + 1);
-    share.partition.traffic.read(bytes);
-    shard.metrics.topics.sent(share.partition.id.topic, bytes);
-    shard.metrics.add(Count::ShareRecords, u64::try_from(part.records()).unwrap_or(0));
-    Ok(Some(part))
-}
-
-/// Identifies the batches to skip: transaction markers and batches of aborted transactions.
-struct TransactionFilter<'a> {
-    /// The aborted transactions not reached yet, ordered by first offset.
-    aborted: &'a [AbortedTransaction],
-    /// The producers with an aborted transaction open at the current position.
-    open: Vec<i64>,
-}
-
-impl TransactionFilter<'_> {
-    fn is_deliverable(&mut self, batch: &BatchPosition) -> bool {
-        while let Some((next, rest)) = self.aborted.split_first()
-            && next.first.get() <= batch.last
-        {
-            self.open.push(next.producer);
-            self.aborted = rest;
-        }
-        if batch.is_control {
-            self.open.retain(|producer| *producer != batch.producer);
-            return false;
-        }
-        !(batch.is_transactional && self.open.contains(&batch.producer))
-    }
 }

@@ -69,6 +69,8 @@ pub(crate) struct SharePartition {
     is_writing: Cell<bool>,
     /// Whether a task is copying records to the dead-letter queue.
     is_archiving: Cell<bool>,
+    /// Held while another thread splits a batch into records for a member.
+    pub(super) splitting: Semaphore,
     /// Whether writes to the dead-letter queue have been failing for about 30 seconds.
     pub(super) dlq_unavailable: Cell<bool>,
     timer: Cell<Timer>,
@@ -114,6 +116,7 @@ impl SharePartition {
             flush_requested: Notify::new(),
             is_writing: Cell::new(false),
             is_archiving: Cell::new(false),
+            splitting: Semaphore::new(1),
             dlq_unavailable: Cell::new(false),
             timer: Cell::new(Timer::NONE),
             changed: Notify::new(),

@@ -6,10 +6,10 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::batch::compress::{DECOMPRESSED_BYTES_MAX, decompress};
+use protocol::batch::compress::decompress_within;
 use protocol::batch::filter::FilteredBatch;
 use protocol::batch::records::{Record, Records};
-use protocol::batch::{BatchHeader, Compression, HEADER_BYTES, RawBatch};
+use protocol::batch::{Attributes, BatchHeader, Compression, HEADER_BYTES, RawBatch};
 use protocol::crc::crc32c;
 
 use super::settings::GroupSettings;
@@ -18,9 +18,16 @@ use crate::coordinators::engine::Now;
 use crate::partitions::read::walk::{self, BatchPosition};
 use crate::partitions::response::RecordSlice;
 
-/// Maximum decompressed bytes kept per response in order to send partial batches. Further batches
-/// are sent whole.
-const DECODED_BYTES_MAX: usize = 16 << 20;
+/// The most records of one batch that one fetch considers. A later fetch continues after them.
+const SPLIT_RECORDS_MAX: usize = 20_000;
+
+/// Why a batch was not decoded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum DecodeError {
+    Corrupt,
+    /// Another thread must decode the batch.
+    OverCost,
+}
 
 /// A batch from the log, decompressed if necessary so that its records can be read.
 pub(super) struct DecodedBatch<'a> {
@@ -31,13 +38,23 @@ pub(super) struct DecodedBatch<'a> {
 }
 
 impl<'a> DecodedBatch<'a> {
-    /// Decodes the first batch in `bytes`. Returns `None` if it is invalid.
-    pub(super) fn of(bytes: Cow<'a, [u8]>) -> Option<Self> {
-        let checked = RawBatch::split_first(&bytes).ok()?.0.check().ok()?;
+    /// Decodes the first batch in `bytes`, unless that costs more than `cost_max`; see
+    /// [`decompress_within`].
+    pub(super) fn of(bytes: Cow<'a, [u8]>, cost_max: usize) -> Result<Self, DecodeError> {
+        let (raw, _) = RawBatch::split_first(&bytes).or(Err(DecodeError::Corrupt))?;
+        if raw.0.len() > cost_max {
+            return Err(DecodeError::OverCost);
+        }
+        let checked = raw.check().or(Err(DecodeError::Corrupt))?;
         let payload = checked.record_bytes();
         let decompressed = match checked.compression() {
             Compression::None => None,
-            codec => Some(decompress(codec, payload, DECOMPRESSED_BYTES_MAX).ok()?),
+            codec => {
+                let mut output = Vec::new();
+                let result = decompress_within(codec, payload, cost_max, &mut output);
+                result.ok_or(DecodeError::OverCost)?.or(Err(DecodeError::Corrupt))?;
+                Some(output)
+            }
         };
         let last = checked.base_offset().get() + i64::from(checked.offset_count()) - 1;
         let size = HEADER_BYTES + payload.len();
@@ -48,7 +65,27 @@ impl<'a> DecodedBatch<'a> {
                 Cow::Owned(bytes)
             }
         };
-        Some(Self { batch, decompressed, last })
+        Ok(Self { batch, decompressed, last })
+    }
+
+    /// Drops the records outside `ranges`, which are in ascending order.
+    pub(super) fn retain(mut self, ranges: &[OffsetRange]) -> Self {
+        let (mut ranges, mut kept) = (ranges.iter().peekable(), Vec::new());
+        for (record, (from, to)) in self.records_with_ranges() {
+            while ranges.next_if(|(_, last)| *last < record.offset).is_some() {}
+            let Some((first, _)) = ranges.peek() else { break };
+            if *first <= record.offset {
+                kept.extend_from_slice(&self.section()[from as usize..to as usize]);
+            }
+        }
+        self.decompressed = Some(kept);
+        self
+    }
+
+    /// The codec's cost for `bytes`; see [`Compression::cost`].
+    fn codec_cost(&self, bytes: usize) -> usize {
+        let attributes = BatchHeader::peek(&self.batch).map_or(0, |it| it.attributes().0);
+        Compression::from_id(attributes & Attributes::COMPRESSION).unwrap_or_default().cost(bytes)
     }
 
     fn section(&self) -> &[u8] {
@@ -92,13 +129,20 @@ pub(super) struct InspectedBatch<'a> {
 }
 
 impl InspectedBatch<'_> {
-    /// Builds a copy of the batch that contains only the acquired records.
-    fn filter_acquired(&self, acquired: &[AcquiredRecords]) -> Option<Bytes> {
+    /// Builds a copy of the batch that contains only the acquired records, unless compressing
+    /// them costs more than `cost_left`, which is reduced.
+    fn filter_acquired(
+        &self,
+        acquired: &[AcquiredRecords],
+        cost_left: &mut usize,
+    ) -> Option<Bytes> {
         let mut acquired = acquired.iter().peekable();
         let (mut records, mut count) = (Vec::new(), 0);
         for (offset, (from, to)) in &self.free {
             while acquired.next_if(|one| one.last < *offset).is_some() {}
             if acquired.peek().is_some_and(|one| one.first <= *offset) {
+                *cost_left =
+                    cost_left.checked_sub(self.decoded.codec_cost((to - from) as usize))?;
                 records.extend_from_slice(&self.decoded.section()[*from as usize..*to as usize]);
                 count += 1;
             }
@@ -119,7 +163,7 @@ pub(super) fn joined(pieces: &[RecordSlice]) -> Cow<'_, [u8]> {
 }
 
 /// Returns the bytes in `range`, copying only if they span several pieces.
-fn bytes_of<'a>(pieces: &'a [RecordSlice], range: &Range<usize>) -> Cow<'a, [u8]> {
+pub(super) fn bytes_of<'a>(pieces: &'a [RecordSlice], range: &Range<usize>) -> Cow<'a, [u8]> {
     let mut piece_at = 0;
     for piece in pieces {
         let bytes = piece.as_slice();
@@ -142,18 +186,34 @@ pub(super) struct FetchedBatch {
     pub(super) seen: Option<Vec<RecordLocation>>,
 }
 
-/// Splits batches into single records, with the key and delivery time that the group needs. A batch
-/// is decoded only when the iterator reaches it, and only if it has available records. The
-/// iterator ends once it has decompressed [`DECOMPRESSED_BYTES_MAX`]; a later fetch gets the rest.
-pub(super) fn split_into_records<'a>(
+/// Splits batches into single records, with the key and delivery time that the group needs.
+pub(super) struct Splitter<'a> {
     pieces: &'a [RecordSlice],
-    batches: Vec<FetchedBatch>,
-    (settings, now): (&'a GroupSettings, Now),
-    opened: &mut Vec<InspectedBatch<'a>>,
-) -> impl Iterator<Item = Batch> {
-    let (mut remaining, mut decompressed) = (DECODED_BYTES_MAX, 0);
-    let split = move |FetchedBatch { position, is_deliverable, free, seen }| {
-        if decompressed >= DECOMPRESSED_BYTES_MAX {
+    context: (&'a GroupSettings, Now),
+    cost_max: usize,
+    cost: usize,
+    /// Whether the batches end here. A later fetch gets the rest.
+    has_ended: bool,
+    pub(super) opened: Vec<InspectedBatch<'a>>,
+    /// Whether the first batch was left for [`split_costly`].
+    pub(super) is_first_over_cost: bool,
+}
+
+impl<'a> Splitter<'a> {
+    pub(super) fn new(
+        pieces: &'a [RecordSlice],
+        context: (&'a GroupSettings, Now),
+        cost_max: usize,
+    ) -> Self {
+        let (cost, has_ended, opened, is_first_over_cost) = (0, false, Vec::new(), false);
+        Self { pieces, context, cost_max, cost, has_ended, opened, is_first_over_cost }
+    }
+
+    /// Splits the next batch, and decodes it only if it has available records. Returns `None` if
+    /// this fetch has done enough work.
+    pub(super) fn split(&mut self, batch: FetchedBatch) -> Option<Vec<Batch>> {
+        let FetchedBatch { position, is_deliverable, free, seen } = batch;
+        if self.has_ended || self.cost > self.cost_max {
             return None;
         }
         if free.is_empty() {
@@ -163,25 +223,43 @@ pub(super) fn split_into_records<'a>(
         if !is_deliverable {
             return Some(vec![whole]);
         }
-        let Some(decoded) = DecodedBatch::of(bytes_of(pieces, &position.bytes)) else {
-            // A failed decompression may have used the whole budget, so end the fetch here.
-            decompressed = DECOMPRESSED_BYTES_MAX;
-            return Some(vec![whole]);
+        let decoded = match position.bytes.len() > self.cost_max {
+            true => Err(DecodeError::OverCost),
+            false => DecodedBatch::of(bytes_of(self.pieces, &position.bytes), self.cost_max),
         };
-        let context = (settings, now);
-        let known =
-            seen.and_then(|seen| Some((split_known(&decoded, &position, &seen, context)?, seen)));
+        let decoded = match decoded {
+            Ok(decoded) => decoded,
+            Err(error) => {
+                self.has_ended = true;
+                self.is_first_over_cost =
+                    error == DecodeError::OverCost && position.bytes.start == 0;
+                return (error == DecodeError::Corrupt).then(|| vec![whole]);
+            }
+        };
+        let known = seen
+            .and_then(|seen| Some((split_known(&decoded, &position, &seen, self.context)?, seen)));
         let (records, free) =
-            known.unwrap_or_else(|| split_batch(&decoded, &position, &free, context));
-        let bytes = decoded.decompressed.as_ref().map_or(0, Vec::len);
-        decompressed += bytes;
-        if let Some(left) = remaining.checked_sub(bytes) {
-            remaining = left;
-            opened.push(InspectedBatch { at: position.bytes.start, decoded, free });
-        }
+            known.unwrap_or_else(|| split_batch(&decoded, &position, &free, self.context));
+        self.has_ended = records.last().is_none_or(|it| it.last < position.last);
+        self.cost += decoded.codec_cost(position.bytes.len()) + decoded.section().len();
+        self.opened.push(InspectedBatch { at: position.bytes.start, decoded, free });
         Some(records)
+    }
+}
+
+/// Splits the records of `batch` from offset `from` on, whether or not they are available. This can
+/// take a second, and must not run on a shard.
+pub(super) fn split_costly(
+    batch: Vec<u8>,
+    position: &BatchPosition,
+    from: i64,
+    context: (&GroupSettings, Now),
+) -> (Vec<Batch>, Option<InspectedBatch<'static>>) {
+    let Ok(decoded) = DecodedBatch::of(Cow::Owned(batch), usize::MAX) else {
+        return (vec![Batch::whole(position.first, position.last, true)], None);
     };
-    batches.into_iter().map_while(split).flatten()
+    let (records, free) = split_batch(&decoded, position, &[(from, position.last)], context);
+    (records, Some(InspectedBatch { at: position.bytes.start, decoded, free }))
 }
 
 /// Selects the bytes to send: the batches that contain acquired records. A decoded batch of which
@@ -191,6 +269,7 @@ pub(super) fn select_acquired(
     batches: &[BatchPosition],
     acquired: &[AcquiredRecords],
     opened: &[InspectedBatch<'_>],
+    mut cost_left: usize,
 ) -> Vec<RecordSlice> {
     let mut sent = Vec::new();
     let mut whole = 0..0;
@@ -210,7 +289,8 @@ pub(super) fn select_acquired(
         let inspected = opened.peek().filter(|it| is_sparse && it.at == batch.bytes.start);
         // The reduced batch may be larger than the compressed original.
         let fits = |only: &Bytes| only.len() <= batch.bytes.len();
-        let only = inspected.and_then(|it| it.filter_acquired(in_batch)).filter(fits);
+        let only =
+            inspected.and_then(|it| it.filter_acquired(in_batch, &mut cost_left)).filter(fits);
         if only.is_none() && whole.end == batch.bytes.start {
             whole.end = batch.bytes.end;
             continue;
@@ -262,7 +342,8 @@ fn split_known(
     Some(all)
 }
 
-/// Splits a batch into records, and also returns the byte ranges of its available records.
+/// Splits a batch into records, and also returns the byte ranges of its available records. The
+/// result ends early after [`SPLIT_RECORDS_MAX`] available records.
 fn split_batch(
     decoded: &DecodedBatch<'_>,
     position: &BatchPosition,
@@ -283,6 +364,9 @@ fn split_batch(
         if record.offset >= *first {
             locations.push((record.offset, bytes));
             all.push(describe_record(&record, bytes, context));
+            if locations.len() == SPLIT_RECORDS_MAX {
+                return (all, locations);
+            }
             continue;
         }
         match all.last_mut().filter(|it| it.is_skipped && it.last + 1 == record.offset) {

@@ -1,5 +1,6 @@
 //! Routes share session updates and acknowledgements to the shards that handle them.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -195,7 +196,7 @@ pub(crate) fn acknowledge(
         let first_poll = applied.as_mut().poll(&mut Context::from_waker(Waker::noop()));
         (partition, first_poll, applied)
     };
-    let begun: Vec<_> = acks.into_iter().map(begin).collect();
+    let begun: Vec<_> = merge_repeated(acks).into_iter().map(begin).collect();
     async move {
         let mut outcomes = Vec::with_capacity(begun.len());
         for (partition, first_poll, applied) in begun {
@@ -207,6 +208,24 @@ pub(crate) fn acknowledge(
         }
         outcomes
     }
+}
+
+/// Joins the entries of each partition, so that repeating one does not multiply the work.
+fn merge_repeated(mut acks: Vec<PartitionAcks>) -> Vec<PartitionAcks> {
+    acks.sort_by_key(|it| it.partition);
+    let mut merged = BTreeSet::new();
+    acks.dedup_by(|later, earlier| {
+        let is_same = later.partition == earlier.partition;
+        if is_same {
+            earlier.batches.append(&mut later.batches);
+            merged.insert(earlier.partition);
+        }
+        is_same
+    });
+    for one in acks.iter_mut().filter(|it| merged.contains(&it.partition)) {
+        one.batches.sort_by_key(|batch| batch.first_offset);
+    }
+    acks
 }
 
 async fn acknowledge_locally(

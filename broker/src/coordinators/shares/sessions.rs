@@ -52,6 +52,8 @@ pub(crate) struct SessionRequest {
     /// `None` for ShareAcknowledge.
     pub(crate) changes: Option<SessionChanges>,
     pub(crate) connection: ConnectionId,
+    /// The user of a request that opens a session, if ACLs are enabled.
+    pub(crate) user: Option<String>,
 }
 
 /// The partitions that a request adds to and removes from its session.
@@ -84,6 +86,7 @@ pub(crate) struct SessionUpdate {
 struct Session {
     /// The connection that opened the session.
     connection: ConnectionId,
+    user: Option<String>,
     next_epoch: i32,
     partitions: Vec<TopicPartition>,
     /// Every partition that has ever been in the session.
@@ -128,8 +131,8 @@ impl Sessions {
     /// Applies a request to the member's session.
     ///
     /// # Errors
-    /// The session does not exist or has expired, the epoch is not the expected one, or there are
-    /// already `sessions_max` sessions.
+    /// The session does not exist or has expired, the epoch is not the expected one, or the user
+    /// may open no further session.
     pub(crate) fn advance(
         &mut self,
         now: Nanos,
@@ -137,17 +140,19 @@ impl Sessions {
         request: SessionRequest,
         sessions_max: usize,
     ) -> Result<SessionUpdate, ErrorCode> {
-        let SessionRequest { epoch, changes, connection } = request;
+        let SessionRequest { epoch, changes, connection, user } = request;
         let mut to_release = Vec::new();
         if epoch == INITIAL_SESSION_EPOCH {
             // Clients never acknowledge records from an abandoned session, so those would stay
             // locked.
-            to_release.extend(self.sessions.remove(member).into_iter().flat_map(|old| old.touched));
-            if self.sessions.len() >= sessions_max {
-                return Err(ErrorCode::ShareSessionLimitReached);
+            match self.sessions.remove(member) {
+                Some(old) => to_release.extend(old.touched),
+                None if self.admits(user.as_deref(), sessions_max) => {}
+                None => return Err(ErrorCode::ShareSessionLimitReached),
             }
             let session = Session {
                 connection,
+                user,
                 next_epoch: 1,
                 partitions: Vec::new(),
                 touched: BTreeSet::new(),
@@ -191,6 +196,14 @@ impl Sessions {
             session.partitions.rotate_left(1);
         }
         Ok(SessionUpdate { partitions, overflowed, to_release })
+    }
+
+    /// Users with few sessions share a further quarter, so that no user can lock the others out.
+    fn admits(&self, user: Option<&str>, sessions_max: usize) -> bool {
+        let held = || self.sessions.values().filter(|it| it.user.as_deref() == user).count();
+        let (count, reserve) = (self.sessions.len(), sessions_max / 4);
+        count < sessions_max
+            || user.is_some() && count < sessions_max + reserve && held() < reserve.div_ceil(4)
     }
 
     /// Closes the sessions that a lost connection had opened. Returns their members, each with the
@@ -242,7 +255,7 @@ mod tests {
     }
 
     fn request(epoch: i32, changes: Option<SessionChanges>) -> SessionRequest {
-        SessionRequest { epoch, changes, connection: (ShardId(0), 1) }
+        SessionRequest { epoch, changes, connection: (ShardId(0), 1), user: None }
     }
 
     #[test]
@@ -286,6 +299,20 @@ mod tests {
         assert_eq!(sessions.untracked(&member("b"), vec![at(4)]), [at(4)]);
         assert_eq!(sessions.close_on_disconnect(second), [closed("a")]);
         assert_eq!(sessions.len(), 0);
+    }
+
+    #[test]
+    fn one_user_cannot_take_all_slots() {
+        let mut sessions = Sessions::default();
+        let mut open_all = |user: &str| {
+            let open = |number: &u32| {
+                let request = SessionRequest { user: Some(user.into()), ..request(0, None) };
+                let member = member(&format!("{user}{number}"));
+                sessions.advance(Nanos::ZERO, &member, request, 160).is_ok()
+            };
+            (0..).take_while(open).count()
+        };
+        assert_eq!(["a", "b", "c", "d", "e", "f"].map(&mut open_all), [160, 10, 10, 10, 10, 0]);
     }
 
     #[test]

@@ -330,13 +330,22 @@ fn append_marker(
             Err(code) => Box::pin(ready(Err(code))),
         };
     }
-    match partition.end_transaction(shard, &end) {
-        Ok(appended) => {
-            let shard = Rc::clone(shard);
-            Box::pin(
-                async move { until_committed(&shard, partition, &appended, COMMIT_TIMEOUT).await },
-            )
+    let append = move |shard: &Rc<Shard>| -> LocalFuture<Outcome> {
+        match partition.end_transaction(shard, &end) {
+            Ok(appended) => {
+                let shard = Rc::clone(shard);
+                Box::pin(async move {
+                    until_committed(&shard, partition, &appended, COMMIT_TIMEOUT).await
+                })
+            }
+            Err(error) => Box::pin(ready(Err(error.code))),
         }
-        Err(error) => Box::pin(ready(Err(error.code))),
+    };
+    // If the marker overtook a batch of its transaction, the next transaction could commit it.
+    match shard.after_deferred(id, append) {
+        Ok(committed) => committed,
+        Err(appended) => {
+            Box::pin(async move { appended.await.or(Err(ErrorCode::NotLeaderOrFollower))?.await })
+        }
     }
 }

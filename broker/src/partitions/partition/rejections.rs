@@ -125,6 +125,7 @@ mod tests {
         let rejections = RecentRejections::default();
         assert_eq!(rejections.code(at(1)), None);
         rejections.record(at(10), CODE, None);
+        assert_eq!(rejections.code(at(1)), Some(CODE), "it arrived earlier, and was deferred");
         assert_eq!(rejections.code(at(3_009)), Some(CODE));
         assert_eq!(rejections.code(at(3_010)), None);
     }

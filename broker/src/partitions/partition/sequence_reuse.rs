@@ -59,6 +59,12 @@ impl SequenceReuse {
         }
         aborts.insert(end.producer.get(), Abort { at: now, epoch: end.epoch, next_batch: None });
     }
+
+    /// Whether the producer's last marker is an abort after `arrived`. A batch that has waited in
+    /// the broker since then belongs to the aborted transaction, and must not join the next one.
+    pub(super) fn has_aborted_since(&self, producer: i64, arrived: Nanos) -> bool {
+        self.aborts.borrow().get(&producer).is_some_and(|abort| abort.at > arrived)
+    }
 }
 
 impl Partition {

@@ -172,6 +172,13 @@ impl Partition {
             let text = "the transaction began before a quorum recovery and must be aborted";
             return Err(ProduceError::new(ErrorCode::InvalidTxnState, text));
         }
+        if let BatchOrigin::Transaction { arrived } = origin
+            && self.verifications.sequence_reuse.has_aborted_since(id.get(), arrived)
+        {
+            self.record_transactional_rejection(now, id.get(), base_sequence.unwrap_or(-1));
+            let text = "the transaction was aborted while the batch waited in the broker";
+            return Err(ProduceError::new(ErrorCode::NotEnoughReplicas, text));
+        }
         if self.log.open_transaction(id) == Some(epoch) {
             return self.check_later_batch(shard, batch);
         }

@@ -20,6 +20,9 @@ use crate::shard::{Shard, ShardGone};
 
 type Signal<'a> = Option<&'a Arc<ChangeSignal>>;
 
+/// The number of partitions that a shard reads without yielding.
+const PARTITIONS_PER_STEP: usize = 1024;
+
 /// The records that a response can still take.
 #[derive(Debug, Clone, Copy)]
 struct ResponseBudget {
@@ -173,11 +176,32 @@ async fn read_local(
     mut budget: ResponseBudget,
     signal: Signal<'_>,
 ) -> Vec<PartitionFetchResult> {
+    if fetches.len() > PARTITIONS_PER_STEP {
+        return Box::pin(read_in_steps(shard, fetches, budget, signal)).await;
+    }
     let mut results = Vec::with_capacity(fetches.len());
     for fetch in fetches {
         let result = read_partition(shard, fetch, budget, signal).await;
         budget.spend(result.bytes);
         results.push(result);
+    }
+    results
+}
+
+/// Like [`read_local`], but yields between partitions, as a read from the disk does.
+async fn read_in_steps(
+    shard: &Rc<Shard>,
+    fetches: &[PartitionFetch],
+    mut budget: ResponseBudget,
+    signal: Signal<'_>,
+) -> Vec<PartitionFetchResult> {
+    let mut results = Vec::with_capacity(fetches.len());
+    shard.world.yield_if_needed().await;
+    for step in fetches.chunks(PARTITIONS_PER_STEP) {
+        let read = read_local(shard, step, budget, signal).await;
+        budget.spend(read.iter().map(|it| it.bytes).sum());
+        results.extend(read);
+        shard.world.yield_if_needed().await;
     }
     results
 }

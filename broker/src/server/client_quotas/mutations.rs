@@ -86,7 +86,7 @@ pub(crate) async fn apply_within_quota<M: Mutation, T>(
     let Some((client_quotas, budget)) =
         client_quotas.and_then(|it| Some((it, it.mutation_budget.as_ref()?)))
     else {
-        return run_valid(items, apply).await;
+        return run_valid(shard, items, apply).await;
     };
     let mut balance = budget.balance(shard.world.now());
     let mut costs = Vec::new();
@@ -103,7 +103,7 @@ pub(crate) async fn apply_within_quota<M: Mutation, T>(
         balance -= cost as f64;
         Ok(mutation)
     });
-    let results = run_valid(items, apply).await;
+    let results = run_valid(shard, items, apply).await;
     let applied = costs.iter().zip(&results).filter(|(_, result)| result.is_ok());
     let wait = budget.charge(shard.world.now(), applied.map(|(cost, _)| *cost as f64).sum());
     if must_throttle {
@@ -121,7 +121,7 @@ async fn retry_while_throttled<M: Clone, T>(
     let is_throttled = |error: &CommandError| error.code == ErrorCode::ThrottlingQuotaExceeded;
     let deadline = shard.world.now() + RETRY_TIMEOUT;
     loop {
-        let mut results = apply(mutations.clone()).await;
+        let mut results = apply(shard.world.collect(mutations.iter().cloned()).await).await;
         if !results.iter().any(|result| result.as_ref().is_err_and(is_throttled)) {
             return results;
         }

@@ -26,6 +26,10 @@ use storage::limits::ZERO_COPY_MIN_BYTES;
 const CAPACITY_MIN: usize = 4 * 1024;
 /// Maximum read-ahead capacity beyond the current frame.
 const READ_AHEAD_MAX: usize = 64 * 1024;
+/// Beyond this size, a buffer grows to its whole frame, because each doubling would copy it.
+const DOUBLING_BYTES_MAX: usize = 4 << 20;
+/// The largest frame with a dedicated buffer, all of whose pages are faulted in at once.
+const DEDICATED_BYTES_MAX: usize = 32 << 20;
 /// An empty buffer larger than this is released when the connection is idle.
 const IDLE_BYTES: usize = 256 * 1024;
 /// Idle time after which a large empty buffer is released.
@@ -139,7 +143,7 @@ impl ReceiveBuffer {
             }
         }
         // A peer's batches tend to be of similar size.
-        if total >= ZERO_COPY_MIN_BYTES
+        if (ZERO_COPY_MIN_BYTES..=DEDICATED_BYTES_MAX).contains(&total)
             && total / 2 <= self.trusted_bytes
             && let Some(at) = records_at(&self.buffer)
         {
@@ -155,7 +159,10 @@ impl ReceiveBuffer {
             if self.was_large { CAPACITY_MIN } else { self.trusted_bytes.min(READ_AHEAD_MAX) };
         if missing > ahead {
             // Reserve exactly up to the frame's end; bytes after it would have to be moved.
-            self.buffer.reserve(missing.min(self.trusted_bytes.max(self.buffer.len())));
+            let have = self.buffer.len();
+            let granted =
+                if have > DOUBLING_BYTES_MAX { missing } else { self.trusted_bytes.max(have) };
+            self.buffer.reserve(missing.min(granted));
         } else {
             self.buffer.reserve(ahead);
         }

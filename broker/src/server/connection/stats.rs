@@ -75,6 +75,8 @@ pub(crate) struct ConnectionStats {
     /// Not set for a connection to the admin listener, which is not listed.
     pub(super) listener: OnceCell<Rc<ListenerState>>,
     pub(crate) identity: RefCell<ClientIdentity>,
+    /// Whether the peer connected from this machine.
+    pub(crate) is_local: Cell<bool>,
     /// Whether the peer is known to be a broker.
     pub(crate) is_broker: Cell<bool>,
     requests: Cell<u64>,
@@ -121,6 +123,7 @@ impl ConnectionStats {
             last_activity: Cell::new(now),
             listener: OnceCell::new(),
             identity: RefCell::default(),
+            is_local: Cell::new(false),
             is_broker: Cell::new(false),
             requests: Cell::new(0),
             bytes_received: Cell::new(0),

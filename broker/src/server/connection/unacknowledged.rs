@@ -1,8 +1,8 @@
 //! Produce with acks=0, which has no response.
 //!
 //! As in Kafka, a failure closes the connection, which makes the client refresh its metadata. A
-//! request that other shards have not appended yet counts as a pending response, so the connection
-//! is no longer read when those shards fall behind.
+//! request whose batches are not all appended yet counts as a pending response, so the connection
+//! is no longer read when the appends fall behind.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -27,19 +27,22 @@ impl Connection {
         mut produce: Box<PendingProduce>,
         trace: Option<Trace>,
     ) -> Result<(), CloseReason> {
-        if !produce.awaits_other_shards() {
+        if !produce.has_queued_batches() {
             return self.finish_unacknowledged(&produce, trace);
         }
         // Waiting here would cost two thread wake-ups per request.
         self.unacknowledged.update(|count| count + 1);
-        let this = Rc::clone(self);
+        let (this, bytes) = (Rc::clone(self), produce.queued_bytes());
+        self.queued_bytes.update(|total| total + bytes);
         self.shard.world.spawn(TaskClass::Serve, async move {
-            produce.settle_other_shards(&this.shard).await;
+            produce.settle_queued(&this.shard).await;
             if this.finish_unacknowledged(&produce, trace).is_err() {
                 this.client.cancel();
                 this.registration.stop_reading();
             }
             this.unacknowledged.update(|count| count - 1);
+            this.queued_bytes.update(|total| total - bytes);
+            this.charge_deferred_time(&produce);
             this.changed.notify_all();
         });
         Ok(())

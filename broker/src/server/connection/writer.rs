@@ -76,8 +76,7 @@ impl Connection {
         while let Some(queued) = next.take() {
             let QueuedResponse { pending, bytes: queued_bytes } = queued;
             let is_commit = matches!(pending, PendingResponse::Deferred(_));
-            let response =
-                pending.settle(&self.shard, &self.tracer, Position::Pending(ready.len())).await;
+            let response = pending.settle(self, Position::Pending(ready.len())).await;
             bytes += response.bytes();
             ready.push(OutgoingResponse { response, bytes: queued_bytes, is_commit });
             if ready.len() < GATHER_RESPONSES && bytes < GATHER_BYTES {

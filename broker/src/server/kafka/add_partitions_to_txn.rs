@@ -5,6 +5,7 @@
 //! requests (KIP-890); version 5 adds abortable errors. KIP-890 clients leave this to the partition
 //! leaders.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use metadata::acl::{Operation, ResourceType};
@@ -49,14 +50,16 @@ pub(super) async fn handle(
     let rejected = if authorizer.authorize(Operation::Write, ResourceType::TransactionalId, id) {
         let image = request.shard.view.image();
         let names = topics.iter().map(|topic| topic.name);
-        let rejected = authorizer.unauthorized_topics(Operation::Write, &image, names);
+        let rejected = authorizer.unauthorized_topics(Operation::Write, &image, names).await;
         // Either all partitions are added or none.
         let code = |topic: &AddPartitionsToTxnTopic<'_>| match rejected.contains(topic.name) {
             true => ErrorCode::TopicAuthorizationFailed,
             false => ErrorCode::OperationNotAttempted,
         };
-        let each = topics.iter().flat_map(|topic| topic.partitions.iter().map(move |_| topic));
-        (!rejected.is_empty()).then(|| each.map(code).collect())
+        let each = topics
+            .iter()
+            .flat_map(|topic| std::iter::repeat_n(code(topic), topic.partitions.len()));
+        (!rejected.is_empty()).then(|| each.collect())
     } else {
         Some(vec![ErrorCode::TransactionalIdAuthorizationFailed; partition_count(topics)])
     };
@@ -83,6 +86,7 @@ pub(in crate::server) async fn respond<'a>(
     if version >= 4 {
         let mut results = Vec::with_capacity(body.transactions.len());
         for transaction in &body.transactions {
+            shard.world.yield_after(results.len()).await;
             results.push(AddPartitionsToTxnResult {
                 transactional_id: transaction.transactional_id,
                 topic_results: handle_from_broker(shard, transaction).await,
@@ -102,7 +106,8 @@ pub(in crate::server) async fn respond<'a>(
         Some(codes) => codes,
         None => {
             let joining = AddPartitionsParams { producer, version: 0, connected };
-            let added = transactions::add(shard, id, joining, named(topics), true).await;
+            let added =
+                transactions::add(shard, id, joining, distinct(shard, topics).await, true).await;
             let code = match added {
                 Err(ErrorCode::ProducerFenced) if version < 2 => ErrorCode::InvalidProducerEpoch,
                 added => added.err().unwrap_or(ErrorCode::None),
@@ -131,7 +136,9 @@ async fn handle_from_broker<'a>(
     let (id, count) = (transaction.transactional_id, partition_count(topics));
     let code = |outcome: Result<(), ErrorCode>| outcome.err().unwrap_or(ErrorCode::None);
     let codes = if transaction.verify_only {
-        match transactions::verify(shard, id, producer, named(topics)).await {
+        match transactions::verify(shard, id, producer, shard.world.collect(named(topics)).await)
+            .await
+        {
             Ok(found) => {
                 found.into_iter().map(|is_there| code(verification_result(is_there))).collect()
             }
@@ -142,7 +149,8 @@ async fn handle_from_broker<'a>(
     } else {
         let joining =
             AddPartitionsParams { producer, version: TRANSACTION_V2, connected: Nanos::ZERO };
-        let added = transactions::add(shard, id, joining, named(topics), false).await;
+        let added =
+            transactions::add(shard, id, joining, distinct(shard, topics).await, false).await;
         vec![code(added.map(drop)); count]
     };
     // Checked last, because the previous transaction's marker may have been deferred meanwhile.
@@ -158,11 +166,27 @@ fn partition_count(topics: &[AddPartitionsToTxnTopic<'_>]) -> usize {
     topics.iter().map(|topic| topic.partitions.len()).sum()
 }
 
-fn named(topics: &[AddPartitionsToTxnTopic<'_>]) -> Vec<(String, i32)> {
-    let each = topics
+fn named(topics: &[AddPartitionsToTxnTopic<'_>]) -> impl Iterator<Item = (String, i32)> {
+    topics
         .iter()
-        .flat_map(|topic| topic.partitions.iter().map(|index| (topic.name.to_owned(), *index)));
-    each.collect()
+        .flat_map(|topic| topic.partitions.iter().map(|index| (topic.name.to_owned(), *index)))
+}
+
+/// Lists each partition once, because the transaction coordinator adds them all in one step.
+async fn distinct(shard: &Shard, topics: &[AddPartitionsToTxnTopic<'_>]) -> Vec<(String, i32)> {
+    let mut seen: BTreeMap<&str, BTreeSet<i32>> = BTreeMap::new();
+    let mut partitions = Vec::new();
+    for (count, topic) in topics.iter().enumerate() {
+        shard.world.yield_after(count).await;
+        let seen = seen.entry(topic.name).or_default();
+        for (count, index) in topic.partitions.iter().enumerate() {
+            if seen.insert(*index) {
+                partitions.push((topic.name.to_owned(), *index));
+            }
+            shard.world.yield_after(count).await;
+        }
+    }
+    partitions
 }
 
 /// Returns an error code per partition if any partition is invalid, in which case none is added.
@@ -175,10 +199,12 @@ fn check(
 ) -> Option<Vec<ErrorCode>> {
     let image = shard.view.image();
     let each = topics.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|index| {
-            if is_client && topic_name::is_internal(topic.name) {
+        let is_denied = is_client && topic_name::is_internal(topic.name);
+        let known = image.topic_by_name(topic.name);
+        topic.partitions.iter().map(move |index| {
+            if is_denied {
                 ErrorCode::TopicAuthorizationFailed
-            } else if scatter::find(&image, topic.name, *index).is_none() {
+            } else if scatter::find_in(known, *index).is_none() {
                 ErrorCode::UnknownTopicOrPartition
             } else {
                 ErrorCode::None

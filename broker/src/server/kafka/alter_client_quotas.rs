@@ -9,8 +9,9 @@ use protocol::kafka::alter_client_quotas::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, EntryData, EntryResult,
 };
 
+use super::list_response::ListResponse;
 use super::{Request, RequestError};
-use crate::controller_client::decide::{decide, run_valid, unexpected};
+use crate::controller_client::decide::{decide, fail_all, run_valid, unexpected};
 use crate::partitions::response::EncodedResponse;
 use crate::server::authorizer::Authorizer;
 
@@ -27,24 +28,25 @@ pub(super) async fn handle(
         let count = entries.len();
         match decide(&request.shard, Command::AlterQuotas(entries, mode)).await {
             Ok(Reply::AlteredQuotas(results)) => results,
-            Ok(_) => vec![Err(unexpected()); count],
-            Err(api_error) => vec![Err(api_error); count],
+            Ok(_) => fail_all(&request.shard, unexpected(), count).await,
+            Err(api_error) => fail_all(&request.shard, api_error, count).await,
         }
     };
-    let results = run_valid(items, alter).await;
+    let results = run_valid(&request.shard, items, alter).await;
     if !body.validate_only {
-        let names: Vec<String> = body.entries.iter().map(name).collect();
-        request.audit(names.iter().map(String::as_str), &results);
+        let names: Vec<String> = request.shard.world.collect(body.entries.iter().map(name)).await;
+        request.audit_many(names.iter().map(String::as_str), &results).await;
     }
     let entries = body.entries.iter().zip(&results).map(|(entry, result)| EntryResult {
         error_code: result.as_ref().err().map_or(ErrorCode::None, |api_error| api_error.code),
         error_message: result.as_ref().err().map(|api_error| api_error.message.as_str()),
         entity: entry.entity.clone(),
     });
-    request.encode_response(&AlterClientQuotasResponse {
-        entries: entries.collect(),
-        ..AlterClientQuotasResponse::default()
-    })
+    let mut response = ListResponse::new::<AlterClientQuotasResponse<'_>>(request, results.len())?;
+    for entry in entries {
+        response.push(&entry).await?;
+    }
+    Ok(response.finish())
 }
 
 /// Formats the quota entity for the audit log.

@@ -29,9 +29,11 @@ pub(super) async fn handle(
         Ok(command(resource))
     });
     let change = async |commands| alter(&request.shard, commands, mode).await;
-    let results = run_valid(items, change).await;
+    let results = run_valid(&request.shard, items, change).await;
     if !body.validate_only {
-        request.audit(body.resources.iter().map(|resource| resource.resource_name), &results);
+        request
+            .audit_many(body.resources.iter().map(|resource| resource.resource_name), &results)
+            .await;
     }
     let responses = body.resources.iter().zip(&results).map(|(resource, result)| {
         let (error_code, error_message) = code_and_message(result);

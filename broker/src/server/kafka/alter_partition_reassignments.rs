@@ -12,9 +12,9 @@ use protocol::kafka::alter_partition_reassignments::{
 };
 use protocol::{BrokerId, ErrorCode};
 
-use super::elect_leaders::unknown;
+use super::elect_leaders::{has_partitions, unknown};
 use super::{Request, RequestError};
-use crate::controller_client::decide::{decide, image_with, unexpected};
+use crate::controller_client::decide::{decide, fail_all, image_with, unexpected};
 use crate::partitions::response::EncodedResponse;
 use crate::partitions::scatter;
 use crate::server::authorizer::Authorizer;
@@ -26,11 +26,17 @@ pub(super) async fn handle(
 ) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<AlterPartitionReassignmentsRequest<'_>>()?;
     let authorized = authorizer.check(Operation::Alter, ResourceType::Cluster, CLUSTER);
-    let named = || body.topics.iter().flat_map(|it| it.partitions.iter().map(|one| (it.name, one)));
     let has = |image: &Image| {
         authorized.is_err()
-            || named().all(|(name, one)| scatter::find(image, name, one.partition_index).is_some())
+            || body.topics.iter().all(|topic| {
+                has_partitions(
+                    image,
+                    topic.name,
+                    topic.partitions.iter().map(|it| it.partition_index),
+                )
+            })
     };
+    request.yield_if_large().await;
     let image = image_with(&request.shard, has).await;
     let mut reassignments = Vec::new();
     // The local validation result of each partition, in request order.
@@ -42,16 +48,18 @@ pub(super) async fn handle(
                 .clone()
                 .and_then(|()| reassignment(&image, topic.name, partition, allow_factor_change));
             outcomes.push(reassignment.map(|reassignment| reassignments.push(reassignment)));
+            request.shard.world.yield_after(outcomes.len()).await;
         }
     }
+    drop(image);
     let count = reassignments.len();
     let decided = if reassignments.is_empty() {
         Vec::new()
     } else {
         match decide(&request.shard, Command::Reassign(reassignments)).await {
             Ok(Reply::Reassigned(results)) => results,
-            Ok(_) => vec![Err(unexpected()); count],
-            Err(api_error) => vec![Err(api_error); count],
+            Ok(_) => fail_all(&request.shard, unexpected(), count).await,
+            Err(api_error) => fail_all(&request.shard, api_error, count).await,
         }
     };
     let mut decided = decided.into_iter();
@@ -59,7 +67,7 @@ pub(super) async fn handle(
         *outcome = decided.next().unwrap_or_else(|| Err(unexpected()));
     }
     let names = body.topics.iter().flat_map(|it| it.partitions.iter().map(|_| it.name));
-    request.audit(names, &outcomes);
+    request.audit_many(names, &outcomes).await;
     let mut outcomes = outcomes.iter();
     let responses = body.topics.iter().map(|topic| ReassignableTopicResponse {
         name: topic.name,
@@ -77,9 +85,11 @@ pub(super) async fn handle(
             })
             .collect(),
     });
+    let responses = request.shard.world.collect(responses).await;
+    request.yield_if_large().await;
     request.encode_response(&AlterPartitionReassignmentsResponse {
         allow_replication_factor_change: body.allow_replication_factor_change,
-        responses: responses.collect(),
+        responses,
         error_code: authorized
             .as_ref()
             .map_or_else(|api_error| api_error.code, |()| ErrorCode::None),

@@ -31,6 +31,7 @@ pub(super) async fn handle(
     let fenced = shard.store.fenced().is_some();
     let is_authorized = authorizer.authorize_cluster(Operation::Alter);
     let mut results: BTreeMap<&str, BTreeMap<i32, ErrorCode>> = BTreeMap::new();
+    let mut count = 0;
     for dir in &body.dirs {
         for topic in &dir.topics {
             let partitions = results.entry(topic.name).or_default();
@@ -44,7 +45,10 @@ pub(super) async fn handle(
                     Some(id) => shard.view.not_served_error(id),
                 };
                 partitions.insert(index, code);
+                shard.world.yield_after(count).await;
+                count += 1;
             }
+            request.yield_if_large().await;
         }
     }
     let partition = |(partition_index, error_code)| AlterReplicaLogDirPartitionResult {
@@ -55,8 +59,10 @@ pub(super) async fn handle(
         topic_name,
         partitions: partitions.into_iter().map(partition).collect(),
     };
+    let results = shard.world.collect(results.into_iter().map(topic)).await;
+    request.yield_if_large().await;
     request.encode_response(&AlterReplicaLogDirsResponse {
-        results: results.into_iter().map(topic).collect(),
+        results,
         ..AlterReplicaLogDirsResponse::default()
     })
 }

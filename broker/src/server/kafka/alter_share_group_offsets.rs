@@ -26,7 +26,7 @@ pub(super) async fn handle(
     let (shard, group) = (&request.shard, body.group_id);
     let image = shard.view.image();
     let names = body.topics.iter().map(|topic| topic.topic_name);
-    let rejected = authorizer.unauthorized_topics(Operation::Read, &image, names);
+    let rejected = authorizer.unauthorized_topics(Operation::Read, &image, names).await;
     let noted = body.topics.iter().filter(|it| !rejected.contains(it.topic_name));
     let noted = noted.filter_map(|topic| {
         let known = image.topic_by_name(topic.topic_name)?;
@@ -38,10 +38,11 @@ pub(super) async fn handle(
         let partitions = u32::try_from((0..).take_while(|it| valid.contains(it)).count()).ok()?;
         Some((known.id, Some((topic.topic_name.to_owned(), partitions))))
     });
+    let noted = shard.world.collect(noted).await;
     let lock = groups::ShareGroupLock::default();
     let allowed = match authorizer.authorize(Operation::Read, ResourceType::Group, group) {
         true if group.is_empty() => Err(ErrorCode::InvalidGroupId),
-        true => groups::update_initialized_topics(shard, (group, &lock), noted.collect()).await,
+        true => groups::update_initialized_topics(shard, (group, &lock), noted).await,
         false => Err(ErrorCode::GroupAuthorizationFailed),
     };
     if let Err(error_code) = allowed {
@@ -61,11 +62,14 @@ pub(super) async fn handle(
         let requested = topic.partitions.iter();
         requested.map(|it| validate(topic.topic_name, it.partition_index, it.start_offset))
     });
-    let entries: Vec<_> = entries.collect();
+    let entries = shard.world.collect(entries).await;
     // If the request names a partition twice, keep only the last offset. Two concurrent resets of
     // one partition could finish in either order.
     let mut starts = BTreeMap::new();
-    starts.extend(entries.iter().flatten().copied());
+    for (count, (id, start)) in entries.iter().flatten().enumerate() {
+        starts.insert(*id, *start);
+        shard.world.yield_after(count).await;
+    }
     let resets = stream::iter(starts)
         .map(async |(id, start)| (id, shares::set_start(shard, (group, &lock), id, start).await));
     let outcomes: BTreeMap<_, _> = resets.buffered(shares::ADMIN_CONCURRENCY).collect().await;
@@ -79,9 +83,11 @@ pub(super) async fn handle(
                 error_code: set.err().unwrap_or(ErrorCode::None),
                 ..AlteredSharePartition::default()
             });
+            shard.world.yield_after(partitions.len()).await;
         }
         let topic_id = image.topic_id(topic.topic_name).unwrap_or_default();
         responses.push(AlteredShareTopic { topic_name: topic.topic_name, topic_id, partitions });
+        shard.world.yield_after(responses.len()).await;
     }
     let codes = responses.iter().flat_map(|it| it.partitions.iter().map(|one| one.error_code));
     request.audit_codes(codes.map(|code| (group, code)));

@@ -28,14 +28,12 @@ pub(super) async fn handle(
 ) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<AlterUserScramCredentialsRequest<'_>>()?;
     if !authorizer.authorize_cluster(Operation::Alter) {
-        let deleted = body.deletions.iter().map(|it| it.name);
-        let names: BTreeSet<&str> =
-            deleted.chain(body.upsertions.iter().map(|it| it.name)).collect();
-        let rejected = names.into_iter().map(|user| AlterUserScramCredentialsResult {
-            user,
-            error_code: ErrorCode::ClusterAuthorizationFailed,
-            error_message: Some(denied_message(ResourceType::Cluster)),
-        });
+        let rejected =
+            users(request, &body).await.into_iter().map(|user| AlterUserScramCredentialsResult {
+                user,
+                error_code: ErrorCode::ClusterAuthorizationFailed,
+                error_message: Some(denied_message(ResourceType::Cluster)),
+            });
         return request.encode_response(&AlterUserScramCredentialsResponse {
             results: rejected.collect(),
             ..AlterUserScramCredentialsResponse::default()
@@ -49,28 +47,27 @@ pub(super) async fn handle(
         (it.name.to_owned(), it.mechanism, credential)
     });
     let alter = AlterScram {
-        deletions: deletions.collect(),
-        upsertions: upsertions.collect(),
+        deletions: request.shard.world.collect(deletions).await,
+        upsertions: request.shard.world.collect(upsertions).await,
         decoy_key: SecretBytes(scram::random::<32>().to_vec()),
     };
-    let users: Vec<String> = {
-        let upserted = alter.upsertions.iter().map(|(user, ..)| user);
-        let mut users: Vec<_> =
-            alter.deletions.iter().map(|(user, _)| user).chain(upserted).cloned().collect();
-        users.sort_unstable();
-        users.dedup();
-        users
-    };
-    let for_all = |api_error: CommandError| {
-        users.iter().map(|user| (user.clone(), Err(api_error.clone()))).collect()
+    let for_all = async |api_error: CommandError| {
+        let users = users(request, &body).await.into_iter();
+        request
+            .shard
+            .world
+            .collect(users.map(|user| (user.to_owned(), Err(api_error.clone()))))
+            .await
     };
     let results: Vec<(String, Result<(), CommandError>)> =
         match decide(&request.shard, Command::AlterScram(alter)).await {
             Ok(Reply::AlteredScram(results)) => results,
-            Ok(_) => for_all(unexpected()),
-            Err(api_error) => for_all(api_error),
+            Ok(_) => for_all(unexpected()).await,
+            Err(api_error) => for_all(api_error).await,
         };
-    request.audit(results.iter().map(|(user, _)| user.as_str()), results.iter().map(|(_, it)| it));
+    request
+        .audit_many(results.iter().map(|(user, _)| user.as_str()), results.iter().map(|(_, it)| it))
+        .await;
     let results = results.iter().map(|(user, result)| match result {
         Ok(()) => AlterUserScramCredentialsResult { user, ..Default::default() },
         Err(api_error) => AlterUserScramCredentialsResult {
@@ -83,4 +80,18 @@ pub(super) async fn handle(
         results: results.collect(),
         ..AlterUserScramCredentialsResponse::default()
     })
+}
+
+/// Returns the distinct users that the request names.
+async fn users<'a>(
+    request: &Request,
+    body: &AlterUserScramCredentialsRequest<'a>,
+) -> BTreeSet<&'a str> {
+    let deleted = body.deletions.iter().map(|it| it.name);
+    let mut users = BTreeSet::new();
+    for (count, user) in deleted.chain(body.upsertions.iter().map(|it| it.name)).enumerate() {
+        users.insert(user);
+        request.shard.world.yield_after(count).await;
+    }
+    users
 }

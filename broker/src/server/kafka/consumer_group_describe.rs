@@ -3,6 +3,9 @@
 //! Version 1 adds each member's protocol type. This file also holds the helpers shared with
 //! ShareGroupDescribe.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use metadata::Image;
 use metadata::acl::{Operation, ResourceType};
 use metadata::control::GROUP_VERSION;
@@ -12,6 +15,7 @@ use protocol::kafka::consumer_group_describe::{
     ConsumerGroupDescribed, ConsumerGroupMember, MemberAssignment,
 };
 
+use super::list_response::ListResponse;
 use super::{Request, RequestError, dedup_names};
 use crate::coordinators::groups::{
     self, ConsumerGroupDescription, ConsumerMemberDescription, Partitions,
@@ -34,49 +38,49 @@ pub(super) struct GroupDescriber<'a> {
     pub(super) feature: &'static str,
 }
 
-/// A group id, its description or error code, and the error message.
-type DescribeResult<'a, T> = (&'a str, Result<T, ErrorCode>, Option<String>);
-
 impl GroupDescriber<'_> {
-    /// Describes each group, except those that use topics which the client may not describe.
-    pub(super) async fn describe_all<'g, T>(
+    /// Describes a group, unless it uses topics which the client may not describe. Also returns the
+    /// error message.
+    pub(super) async fn describe<T>(
         &self,
-        groups: &[&'g str],
-        describe: impl AsyncFn(&str) -> Result<T, ErrorCode>,
-        uses_unauthorized_topics: impl Fn(&T) -> bool,
-    ) -> Vec<DescribeResult<'g, T>> {
-        let served = self.request.shard.view.image().feature(self.feature).unwrap_or(0) >= 1;
-        let mut found = Vec::with_capacity(groups.len());
-        for group in dedup_names(groups) {
-            let described = match group {
-                _ if !served => Err(ErrorCode::UnsupportedVersion),
-                "" => Err(ErrorCode::InvalidGroupId),
-                group
-                    if !self.authorizer.authorize(
-                        Operation::Describe,
-                        ResourceType::Group,
-                        group,
-                    ) =>
-                {
-                    Err(ErrorCode::GroupAuthorizationFailed)
-                }
-                group => describe(group).await,
-            };
-            let described =
-                described.and_then(|described| match uses_unauthorized_topics(&described) {
-                    true => Err(ErrorCode::TopicAuthorizationFailed),
-                    false => Ok(described),
-                });
-            let message = match described {
-                Err(ErrorCode::GroupIdNotFound) => Some(format!("Group {group} not found.")),
-                Err(ErrorCode::TopicAuthorizationFailed) => {
-                    Some(UNAUTHORIZED_TOPICS_MESSAGE.to_owned())
-                }
-                Ok(_) | Err(_) => None,
-            };
-            found.push((group, described, message));
+        group: &str,
+        describe: &impl AsyncFn(&str) -> Result<T, ErrorCode>,
+        uses_unauthorized_topics: &impl Fn(&T) -> bool,
+    ) -> (Result<T, ErrorCode>, Option<String>) {
+        let described = if self.request.shard.view.image().feature(self.feature).unwrap_or(0) < 1 {
+            Err(ErrorCode::UnsupportedVersion)
+        } else if group.is_empty() {
+            Err(ErrorCode::InvalidGroupId)
+        } else if !self.authorizer.authorize(Operation::Describe, ResourceType::Group, group) {
+            Err(ErrorCode::GroupAuthorizationFailed)
+        } else {
+            describe(group).await
+        };
+        match described {
+            Ok(described)
+                if self.authorizer.is_enabled() && uses_unauthorized_topics(&described) =>
+            {
+                (
+                    Err(ErrorCode::TopicAuthorizationFailed),
+                    Some(UNAUTHORIZED_TOPICS_MESSAGE.to_owned()),
+                )
+            }
+            Err(ErrorCode::GroupIdNotFound) => {
+                (described, Some(format!("Group {group} not found.")))
+            }
+            _ => (described, None),
         }
-        found
+    }
+
+    pub(super) fn is_hidden(&self, topic: &str) -> bool {
+        !self.authorizer.is_allowed(Operation::Describe, ResourceType::Topic, topic)
+    }
+
+    /// Whether the client may not describe a topic in `lists`. Checks a shared list only once.
+    pub(super) fn is_any_hidden<'l>(&self, lists: impl Iterator<Item = &'l Arc<[String]>>) -> bool {
+        let mut seen = BTreeSet::new();
+        let mut distinct = lists.filter(|list| seen.insert(list.as_ptr()));
+        distinct.any(|list| list.iter().any(|name| self.is_hidden(name)))
     }
 }
 
@@ -86,50 +90,48 @@ pub(super) async fn handle(
     authorizer: &Authorizer,
 ) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<ConsumerGroupDescribeRequest<'_>>()?;
-    let image = request.shard.view.image();
     let describer = GroupDescriber { request, authorizer, feature: GROUP_VERSION };
     let describe_one = async |group: &str| groups::describe_consumer(&request.shard, group).await;
-    let hidden = |described: &ConsumerGroupDescription| {
-        uses_unauthorized_topics(authorizer, &image, described)
-    };
-    let found = describer.describe_all(&body.group_ids, describe_one, hidden).await;
-    let image = request.shard.view.image();
+    let hidden =
+        |described: &ConsumerGroupDescription| uses_unauthorized_topics(&describer, described);
     let include_operations = body.include_authorized_operations;
-    let groups = found.iter().map(|(group_id, described, message)| match described {
-        Ok(described) => {
-            let operations =
-                authorizer.authorized_operations(include_operations, ResourceType::Group, group_id);
-            describe(&image, group_id, described, operations)
-        }
-        Err(code) => ConsumerGroupDescribed {
-            error_code: *code,
-            error_message: message.as_deref(),
-            group_id,
-            ..ConsumerGroupDescribed::default()
-        },
-    });
-    request.encode_response(&ConsumerGroupDescribeResponse {
-        groups: groups.collect(),
-        ..ConsumerGroupDescribeResponse::default()
-    })
+    let ids = Vec::from_iter(dedup_names(&body.group_ids));
+    let mut response = ListResponse::new::<ConsumerGroupDescribeResponse<'_>>(request, ids.len())?;
+    for group_id in ids {
+        let (described, message) = describer.describe(group_id, &describe_one, &hidden).await;
+        let image = request.shard.view.image();
+        let group = match &described {
+            Ok(described) => {
+                let operations = authorizer.authorized_operations(
+                    include_operations,
+                    ResourceType::Group,
+                    group_id,
+                );
+                describe(&image, group_id, described, operations)
+            }
+            Err(code) => ConsumerGroupDescribed {
+                error_code: *code,
+                error_message: message.as_deref(),
+                group_id,
+                ..ConsumerGroupDescribed::default()
+            },
+        };
+        response.push(&group).await?;
+    }
+    Ok(response.finish())
 }
 
 /// Returns true if a member subscribes to, or is assigned, a topic that the client may not
 /// describe.
 fn uses_unauthorized_topics(
-    authorizer: &Authorizer,
-    image: &Image,
+    describer: &GroupDescriber<'_>,
     described: &ConsumerGroupDescription,
 ) -> bool {
-    let is_unauthorized =
-        |name: &str| !authorizer.is_allowed(Operation::Describe, ResourceType::Topic, name);
-    authorizer.is_enabled()
-        && described.members.iter().any(|member| {
-            let held = groups::by_topic(&member.assigned).chain(groups::by_topic(&member.target));
-            let mut held = held.filter_map(|(id, _)| image.topic(id));
-            member.topic_names.iter().any(|name| is_unauthorized(name))
-                || held.any(|it| is_unauthorized(&it.name))
-        })
+    let (image, members) = (describer.request.shard.view.image(), described.members.iter());
+    let held = members.clone().flat_map(|member| member.assigned.iter().chain(&member.target));
+    let held: BTreeSet<_> = held.map(|partition| partition.topic).collect();
+    describer.is_any_hidden(members.map(|member| &member.topic_names))
+        || held.into_iter().filter_map(|id| image.topic(id)).any(|it| describer.is_hidden(&it.name))
 }
 
 fn describe<'a>(

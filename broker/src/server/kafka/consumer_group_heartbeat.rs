@@ -31,7 +31,7 @@ pub(super) async fn handle(
 ) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<ConsumerGroupHeartbeatRequest<'_>>()?;
     let names = body.subscribed_topic_names.iter().flatten().copied();
-    let allowed = authorize_member(request, authorizer, body.group_id, names);
+    let allowed = authorize_member(request, authorizer, body.group_id, names).await;
     let outcome = match allowed.and_then(|()| check(request, &body)) {
         Err(api_error) => ConsumerHeartbeatResult::error(api_error),
         Ok(()) => {
@@ -56,7 +56,7 @@ pub(super) async fn handle(
 
 /// Checks that the client may read the group and describe the subscribed topics, so that
 /// subscribing does not reveal whether a topic exists.
-pub(super) fn authorize_member<'a>(
+pub(super) async fn authorize_member<'a>(
     request: &Request,
     authorizer: &Authorizer,
     group: &str,
@@ -65,8 +65,9 @@ pub(super) fn authorize_member<'a>(
     if !authorizer.authorize(Operation::Read, ResourceType::Group, group) {
         return Err(ErrorCode::GroupAuthorizationFailed.into());
     }
-    let rejected =
-        authorizer.unauthorized_topics(Operation::Describe, &request.shard.view.image(), names);
+    let rejected = authorizer
+        .unauthorized_topics(Operation::Describe, &request.shard.view.image(), names)
+        .await;
     if rejected.is_empty() { Ok(()) } else { Err(ErrorCode::TopicAuthorizationFailed.into()) }
 }
 

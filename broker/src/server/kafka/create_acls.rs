@@ -8,7 +8,7 @@ use protocol::kafka::create_acls::{
 };
 
 use super::{Request, RequestError};
-use crate::controller_client::decide::{decide, run_valid, unexpected};
+use crate::controller_client::decide::{decide, fail_all, run_valid, unexpected};
 use crate::partitions::response::EncodedResponse;
 use crate::server::authorizer::{Authorizer, disabled};
 
@@ -28,14 +28,14 @@ pub(super) async fn handle(
         let count = acls.len();
         match decide(&request.shard, Command::CreateAcls(acls)).await {
             Ok(Reply::CreatedAcls(results)) => results,
-            Ok(_) => vec![Err(unexpected()); count],
-            Err(api_error) => vec![Err(api_error); count],
+            Ok(_) => fail_all(&request.shard, unexpected(), count).await,
+            Err(api_error) => fail_all(&request.shard, api_error, count).await,
         }
     };
-    let results = run_valid(items, create).await;
+    let results = run_valid(&request.shard, items, create).await;
     let describe = |one| acl(one).map_or_else(|invalid| invalid.message, |acl| acl.to_string());
-    let rules: Vec<String> = body.creations.iter().map(describe).collect();
-    request.audit(rules.iter().map(String::as_str), &results);
+    let rules: Vec<String> = request.shard.world.collect(body.creations.iter().map(describe)).await;
+    request.audit_many(rules.iter().map(String::as_str), &results).await;
     let results = results.iter().map(|result| AclCreationResult {
         error_code: result.as_ref().err().map_or(ErrorCode::None, |api_error| api_error.code),
         error_message: result.as_ref().err().map(|api_error| api_error.message.as_str()),

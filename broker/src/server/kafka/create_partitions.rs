@@ -30,7 +30,7 @@ pub(super) async fn handle(
     let (shard, client_quotas) = (&request.shard, request.client_quotas.as_deref());
     let results = apply_within_quota(shard, client_quotas, mode, enforcement, items, grow).await;
     if !body.validate_only {
-        request.audit(body.topics.iter().map(|topic| topic.name), &results);
+        request.audit_many(body.topics.iter().map(|topic| topic.name), &results).await;
     }
     let results = body.topics.iter().zip(&results).map(|(topic, result)| match result {
         Ok(()) => CreatePartitionsTopicResult {

@@ -9,6 +9,7 @@ use protocol::kafka::create_topics::{
     CreateTopicsResponse,
 };
 
+use super::list_response::ListResponse;
 use super::{Request, RequestError};
 use crate::controller_client::topics;
 use crate::partitions::response::EncodedResponse;
@@ -36,23 +37,20 @@ pub(super) async fn handle(
     let (shard, client_quotas) = (&request.shard, request.client_quotas.as_deref());
     let results = apply_within_quota(shard, client_quotas, mode, enforcement, items, create).await;
     if !body.validate_only {
-        request.audit(body.topics.iter().map(|topic| topic.name), &results);
+        request.audit_many(body.topics.iter().map(|topic| topic.name), &results).await;
     }
     let image = request.shard.view.image();
     let layers = settings::layers(&request.shard, &image);
-    let described = results.iter().map(|result| {
-        result.as_ref().map(|created| (created, layers.describe_topic(Some(&created.configs))))
-    });
-    let described: Vec<_> = described.collect();
-    let responses = body.topics.iter().zip(&described).map(|(topic, result)| {
-        let may_describe_configs =
-            authorizer.is_allowed(Operation::DescribeConfigs, ResourceType::Topic, topic.name);
-        topic_result(topic.name, result, may_describe_configs)
-    });
-    request.encode_response(&CreateTopicsResponse {
-        topics: responses.collect(),
-        ..CreateTopicsResponse::default()
-    })
+    let mut response = ListResponse::new::<CreateTopicsResponse<'_>>(request, results.len())?;
+    for (topic, result) in body.topics.iter().zip(&results) {
+        let may_describe_configs = |_: &&CreatedTopic| {
+            authorizer.is_allowed(Operation::DescribeConfigs, ResourceType::Topic, topic.name)
+        };
+        let visible = result.as_ref().ok().filter(may_describe_configs);
+        let configs = visible.map(|created| layers.describe_topic(Some(&created.configs)));
+        response.push(&topic_result(topic.name, result, configs.as_deref())).await?;
+    }
+    Ok(response.finish())
 }
 
 fn command(topic: &CreatableTopic<'_>) -> NewTopic {
@@ -73,12 +71,13 @@ fn command(topic: &CreatableTopic<'_>) -> NewTopic {
     }
 }
 
+/// `configs` is `None` if the client may not describe them.
 fn topic_result<'a>(
     name: &'a str,
-    result: &'a Result<(&'a CreatedTopic, Vec<DescribedConfig>), &'a CommandError>,
-    may_describe_configs: bool,
+    result: &'a Result<CreatedTopic, CommandError>,
+    configs: Option<&'a [DescribedConfig]>,
 ) -> CreatableTopicResult<'a> {
-    let (created, configs) = match result {
+    let created = match result {
         Ok(created) => created,
         Err(api_error) => {
             return CreatableTopicResult {
@@ -90,14 +89,14 @@ fn topic_result<'a>(
             };
         }
     };
-    if !may_describe_configs {
+    let Some(configs) = configs else {
         return CreatableTopicResult {
             name,
             topic_id: created.id,
             topic_config_error_code: ErrorCode::TopicAuthorizationFailed,
             ..CreatableTopicResult::default()
         };
-    }
+    };
     let configs = configs.iter().map(|config| CreatableTopicConfigs {
         name: config.key.name,
         value: config.value.as_deref(),

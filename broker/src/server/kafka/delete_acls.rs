@@ -9,8 +9,9 @@ use protocol::kafka::delete_acls::{
 };
 
 use super::describe_acls::{RawAclFilter, filter};
+use super::list_response::ListResponse;
 use super::{Request, RequestError};
-use crate::controller_client::decide::{decide, run_valid, unexpected};
+use crate::controller_client::decide::{decide, fail_all, run_valid, unexpected};
 use crate::partitions::response::EncodedResponse;
 use crate::server::authorizer::{Authorizer, disabled};
 
@@ -31,23 +32,31 @@ pub(super) async fn handle(
         let count = filters.len();
         match decide(&request.shard, Command::DeleteAcls(filters)).await {
             Ok(Reply::DeletedAcls(results)) => results,
-            Ok(_) => vec![Err(unexpected()); count],
-            Err(api_error) => vec![Err(api_error); count],
+            Ok(_) => fail_all(&request.shard, unexpected(), count).await,
+            Err(api_error) => fail_all(&request.shard, api_error, count).await,
         }
     };
-    let results: Vec<Result<Vec<Acl>, CommandError>> = run_valid(items, delete).await;
+    let results: Vec<Result<Vec<Acl>, CommandError>> =
+        run_valid(&request.shard, items, delete).await;
     let mut audited = Vec::new();
-    for (one, result) in body.filters.iter().zip(&results) {
+    let world = &request.shard.world;
+    for (count, (one, result)) in body.filters.iter().zip(&results).enumerate() {
+        world.yield_after(count).await;
         let name = one.resource_name_filter.unwrap_or("*");
         match result {
             Ok(rules) if rules.is_empty() => {
                 audited.push((format!("no ACL matches {name}"), ErrorCode::None));
             }
-            Ok(rules) => audited.extend(rules.iter().map(|it| (it.to_string(), ErrorCode::None))),
+            Ok(rules) => {
+                for rule in rules {
+                    audited.push((rule.to_string(), ErrorCode::None));
+                    world.yield_after(audited.len()).await;
+                }
+            }
             Err(api_error) => audited.push((name.to_owned(), api_error.code)),
         }
     }
-    request.audit_codes(audited.iter().map(|(text, code)| (text.as_str(), *code)));
+    request.audit_many_codes(audited.iter().map(|(text, code)| (text.as_str(), *code))).await;
     let filter_results = results.iter().map(|result| match result {
         Ok(removed) => DeleteAclsFilterResult {
             matching_acls: removed.iter().map(matching).collect(),
@@ -59,10 +68,11 @@ pub(super) async fn handle(
             matching_acls: Vec::new(),
         },
     });
-    request.encode_response(&DeleteAclsResponse {
-        filter_results: filter_results.collect(),
-        ..DeleteAclsResponse::default()
-    })
+    let mut response = ListResponse::new::<DeleteAclsResponse<'_>>(request, results.len())?;
+    for entry in filter_results {
+        response.push(&entry).await?;
+    }
+    Ok(response.finish())
 }
 
 fn raw_filter<'a>(one: &DeleteAclsFilter<'a>) -> RawAclFilter<'a> {

@@ -26,6 +26,7 @@ pub(super) async fn handle(
         let error_code = deleted.err().unwrap_or(ErrorCode::None);
         // These error codes are self-explanatory, so no message is sent.
         results.push(DeletableGroupResult { group_id, error_code, error_message: None });
+        request.shard.world.yield_if_needed().await;
     }
     request.audit_codes(results.iter().map(|it| (it.group_id, it.error_code)));
     request.encode_response(&DeleteGroupsResponse { results, ..DeleteGroupsResponse::default() })

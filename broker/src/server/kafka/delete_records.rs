@@ -32,12 +32,14 @@ pub(super) async fn handle(
     let body = request.decode::<DeleteRecordsRequest<'_>>()?;
     let image = request.shard.view.image();
     let names = body.topics.iter().map(|topic| topic.name);
-    let rejected = authorizer.unauthorized_topics(Operation::Delete, &image, names);
+    let rejected = authorizer.unauthorized_topics(Operation::Delete, &image, names).await;
     let mut queries = Vec::new();
-    for topic in &body.topics {
+    for (count, topic) in body.topics.iter().enumerate() {
+        request.shard.world.yield_after(count).await;
+        let known = image.topic_by_name(topic.name).filter(|_| !rejected.contains(topic.name));
         for partition in &topic.partitions {
-            let id = scatter::find(&image, topic.name, partition.partition_index);
-            queries.push((id.filter(|_| !rejected.contains(topic.name)), partition.offset));
+            request.shard.world.yield_after(queries.len()).await;
+            queries.push((scatter::find_in(known, partition.partition_index), partition.offset));
         }
     }
     let timeout = Duration::from_millis(body.timeout_ms.max(0).unsigned_abs().into());
@@ -65,25 +67,26 @@ pub(super) async fn handle(
         .map(|(id, start)| (id.filter(|_| start.is_ok()), (start.unwrap_or_default(), deadline)));
     let replicated = scatter::each(&request.shard, waits.collect(), await_trim).await;
     let mut results = trimmed.into_iter().zip(replicated).map(|(first, then)| first.and(then));
-    let topics = body.topics.iter().map(|topic| DeleteRecordsTopicResult {
-        name: topic.name,
-        partitions: topic
-            .partitions
-            .iter()
-            .zip(results.by_ref())
-            .map(|(partition, result)| DeleteRecordsPartitionResult {
-                partition_index: partition.partition_index,
-                low_watermark: result.unwrap_or(-1),
-                error_code: match result {
-                    _ if rejected.contains(topic.name) => ErrorCode::TopicAuthorizationFailed,
-                    result => result.err().unwrap_or(ErrorCode::None),
-                },
-            })
-            .collect(),
-    });
-    let topics: Vec<_> = topics.collect();
-    request.audit_codes(
-        topics.iter().flat_map(|it| it.partitions.iter().map(|one| (it.name, one.error_code))),
-    );
+    let mut topics = Vec::with_capacity(body.topics.len());
+    for topic in &body.topics {
+        let is_denied = rejected.contains(topic.name);
+        let partitions =
+            topic.partitions.iter().zip(results.by_ref()).map(|(partition, result)| {
+                DeleteRecordsPartitionResult {
+                    partition_index: partition.partition_index,
+                    low_watermark: result.unwrap_or(-1),
+                    error_code: match result {
+                        _ if is_denied => ErrorCode::TopicAuthorizationFailed,
+                        result => result.err().unwrap_or(ErrorCode::None),
+                    },
+                }
+            });
+        let partitions = request.shard.world.collect(partitions).await;
+        topics.push(DeleteRecordsTopicResult { name: topic.name, partitions });
+        request.shard.world.yield_after(topics.len()).await;
+    }
+    let codes =
+        topics.iter().flat_map(|it| it.partitions.iter().map(|one| (it.name, one.error_code)));
+    request.audit_many_codes(codes).await;
     request.encode_response(&DeleteRecordsResponse { topics, ..DeleteRecordsResponse::default() })
 }

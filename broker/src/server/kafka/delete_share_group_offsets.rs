@@ -1,11 +1,13 @@
 //! DeleteShareGroupOffsets (key 92), version 0: deletes an empty share group's offsets for some
 //! topics.
 
+use std::collections::BTreeMap;
+
 use metadata::acl::{Operation, ResourceType};
 use protocol::kafka::delete_share_group_offsets::{
     DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, DeletedShareTopic,
 };
-use protocol::{ErrorCode, TopicPartition};
+use protocol::{ErrorCode, TopicId, TopicPartition};
 
 use super::{Request, RequestError};
 use crate::coordinators::{groups, shares};
@@ -25,7 +27,7 @@ pub(super) async fn handle(
         false => Err(ErrorCode::GroupAuthorizationFailed),
     };
     let names = body.topics.iter().map(|topic| topic.topic_name);
-    let rejected = authorizer.unauthorized_topics(Operation::Read, &image, names);
+    let rejected = authorizer.unauthorized_topics(Operation::Read, &image, names).await;
     let (lock, partitions) = match known {
         Ok(known) => known,
         Err(error_code) => {
@@ -36,16 +38,20 @@ pub(super) async fn handle(
             });
         }
     };
+    let mut by_topic: BTreeMap<TopicId, Vec<TopicPartition>> = BTreeMap::new();
+    for id in partitions {
+        by_topic.entry(id.topic).or_default().push(id);
+    }
     let mut responses = Vec::with_capacity(body.topics.len());
     for topic in &body.topics {
+        shard.world.yield_after(responses.len()).await;
         let topic_id = image.topic_id(topic.topic_name);
-        let read: Vec<TopicPartition> =
-            partitions.iter().filter(|id| Some(id.topic) == topic_id).copied().collect();
+        let read = topic_id.and_then(|id| by_topic.get(&id)).map_or(&[][..], Vec::as_slice);
         let deleted = match topic_id {
             _ if rejected.contains(topic.topic_name) => Err(ErrorCode::TopicAuthorizationFailed),
             None => Err(ErrorCode::UnknownTopicOrPartition),
             Some(_) if read.is_empty() => Ok(()),
-            Some(id) => match shares::delete_state(shard, (group, &lock), &read).await {
+            Some(id) => match shares::delete_state(shard, (group, &lock), read).await {
                 Ok(()) => {
                     groups::update_initialized_topics(shard, (group, &lock), vec![(id, None)]).await
                 }

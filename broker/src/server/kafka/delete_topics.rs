@@ -58,8 +58,8 @@ pub(super) async fn handle(
     let name = |&(name, id): &(Option<&'_ str>, TopicId)| -> String {
         name.map_or_else(|| id.to_string(), str::to_owned)
     };
-    let names: Vec<String> = requested.iter().map(name).collect();
-    request.audit(names.iter().map(String::as_str), &results);
+    let names: Vec<String> = shard.world.collect(requested.iter().map(name)).await;
+    request.audit_many(names.iter().map(String::as_str), &results).await;
     let responses = requested.iter().zip(&results).map(|(&(name, id), result)| match result {
         Ok((id, name)) => DeletableTopicResult {
             name: Some(name),

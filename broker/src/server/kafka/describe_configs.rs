@@ -14,6 +14,7 @@ use protocol::kafka::describe_configs::{
     DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 
+use super::list_response::ListResponse;
 use super::{Request, RequestError};
 use crate::controller_client::configs::{self, resource};
 use crate::partitions::response::EncodedResponse;
@@ -28,31 +29,27 @@ pub(super) async fn handle(
     let body = request.decode::<DescribeConfigsRequest<'_>>()?;
     let image = request.shard.view.image();
     let mut seen = BTreeSet::new();
-    let described: Vec<_> = body
-        .resources
-        .iter()
-        .map(|resource| {
-            // Reject duplicates, so that a small request cannot cause a huge response.
-            if !seen.insert((resource.resource_type, resource.resource_name)) {
-                let message = "Each resource must appear at most once.".to_owned();
-                return Err(CommandError { code: ErrorCode::InvalidRequest, message });
-            }
-            authorize_configs(
-                authorizer,
-                Operation::DescribeConfigs,
-                resource.resource_type,
-                resource.resource_name,
-            )?;
-            describe(&request.shard, &image, resource)
-        })
-        .collect();
-    let results = body.resources.iter().zip(&described).map(|(resource, described)| {
+    let count = body.resources.len();
+    let mut response = ListResponse::new::<DescribeConfigsResponse<'_>>(request, count)?;
+    for resource in &body.resources {
+        let (kind, name) = (resource.resource_type, resource.resource_name);
+        // Reject duplicates, so that a small request cannot cause a huge response.
+        let allowed = if seen.insert((kind, name)) {
+            authorize_configs(authorizer, Operation::DescribeConfigs, kind, name)
+        } else {
+            let message = "Each resource must appear at most once.";
+            Err(CommandError::new(ErrorCode::InvalidRequest, message))
+        };
+        let described = match allowed {
+            Ok(()) => describe(&request.shard, &image, resource).await,
+            Err(api_error) => Err(api_error),
+        };
         let head = DescribeConfigsResult {
             resource_type: resource.resource_type,
             resource_name: resource.resource_name,
             ..DescribeConfigsResult::default()
         };
-        match described {
+        let result = match &described {
             Ok(configs) => DescribeConfigsResult {
                 configs: configs
                     .iter()
@@ -65,15 +62,13 @@ pub(super) async fn handle(
                 error_message: Some(&api_error.message),
                 ..head
             },
-        }
-    });
-    request.encode_response(&DescribeConfigsResponse {
-        results: results.collect(),
-        ..DescribeConfigsResponse::default()
-    })
+        };
+        response.push(&result).await?;
+    }
+    Ok(response.finish())
 }
 
-fn describe(
+async fn describe(
     shard: &Shard,
     image: &Image,
     resource: &DescribeConfigsResource<'_>,
@@ -83,7 +78,8 @@ fn describe(
     if let Some(keys) = &resource.configuration_keys
         && !keys.is_empty()
     {
-        configs.retain(|config| keys.contains(&config.key.name));
+        let requested = configs.into_iter().map(|it| keys.contains(&it.key.name).then_some(it));
+        configs = shard.world.collect(requested).await.into_iter().flatten().collect();
     }
     Ok(configs)
 }

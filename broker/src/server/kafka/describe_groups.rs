@@ -9,6 +9,7 @@ use protocol::kafka::describe_groups::{
     DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup, DescribedGroupMember,
 };
 
+use super::list_response::ListResponse;
 use super::{Request, RequestError, dedup_names};
 use crate::coordinators::groups::{self, ClassicGroupDescription};
 use crate::partitions::response::EncodedResponse;
@@ -20,50 +21,42 @@ pub(super) async fn handle(
     authorizer: &Authorizer,
 ) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<DescribeGroupsRequest<'_>>()?;
-    let mut found = Vec::with_capacity(body.groups.len());
-    for group in dedup_names(&body.groups) {
-        let described = match authorizer.authorize(Operation::Describe, ResourceType::Group, group)
-        {
-            true => groups::describe(&request.shard, group).await,
-            false => Err(ErrorCode::GroupAuthorizationFailed),
-        };
-        let message = match described {
-            Err(ErrorCode::GroupIdNotFound) => Some(format!("Group {group} not found.")),
-            Ok(_) | Err(_) => None,
-        };
-        found.push((group, described, message));
-    }
     let include_operations = body.include_authorized_operations;
+    let operations =
+        |include, group| authorizer.authorized_operations(include, ResourceType::Group, group);
     let old = request.version.number < 6;
-    let groups = found.iter().map(|(group_id, described, message)| match described {
-        Ok(described) => {
-            let operations =
-                authorizer.authorized_operations(include_operations, ResourceType::Group, group_id);
-            describe(group_id, described, operations)
-        }
-        Err(code) => DescribedGroup {
-            error_code: match code {
-                ErrorCode::GroupIdNotFound if old => ErrorCode::None,
-                code => *code,
-            },
-            error_message: message.as_deref(),
-            group_id,
-            group_state: match code {
-                ErrorCode::GroupIdNotFound => "Dead",
-                _ => "",
-            },
-            authorized_operations: authorizer.authorized_operations(
-                include_operations && old && *code == ErrorCode::GroupIdNotFound,
-                ResourceType::Group,
-                group_id,
-            ),
-            ..DescribedGroup::default()
-        },
-    });
-    request.encode_response(&DescribeGroupsResponse {
-        groups: groups.collect(),
-        ..DescribeGroupsResponse::default()
-    })
+    let ids = Vec::from_iter(dedup_names(&body.groups));
+    let mut response = ListResponse::new::<DescribeGroupsResponse<'_>>(request, ids.len())?;
+    for group_id in ids {
+        let described =
+            match authorizer.authorize(Operation::Describe, ResourceType::Group, group_id) {
+                true => groups::describe(&request.shard, group_id).await,
+                false => Err(ErrorCode::GroupAuthorizationFailed),
+            };
+        let message;
+        let group = match &described {
+            Ok(described) => {
+                describe(group_id, described, operations(include_operations, group_id))
+            }
+            Err(code) => {
+                let is_unknown = *code == ErrorCode::GroupIdNotFound;
+                message = is_unknown.then(|| format!("Group {group_id} not found."));
+                DescribedGroup {
+                    error_code: if is_unknown && old { ErrorCode::None } else { *code },
+                    error_message: message.as_deref(),
+                    group_id,
+                    group_state: if is_unknown { "Dead" } else { "" },
+                    authorized_operations: operations(
+                        include_operations && old && is_unknown,
+                        group_id,
+                    ),
+                    ..DescribedGroup::default()
+                }
+            }
+        };
+        response.push(&group).await?;
+    }
+    Ok(response.finish())
 }
 
 fn describe<'a>(

@@ -15,6 +15,7 @@ use runtime::ShardId;
 
 use super::{Request, RequestError};
 use crate::partitions::response::EncodedResponse;
+use crate::partitions::scatter;
 use crate::server::authorizer::Authorizer;
 use crate::shard::Shard;
 
@@ -32,21 +33,19 @@ pub(super) async fn handle(
     }
     let shard = &request.shard;
     let image = shard.view.image();
-    let requested: Option<BTreeSet<(&str, i32)>> = body.topics.as_ref().map(|topics| {
-        let pairs = |topic: &protocol::kafka::describe_log_dirs::DescribableLogDirTopic<'_>| {
-            topic.partitions.clone()
-        };
-        topics
-            .iter()
-            .flat_map(|topic| pairs(topic).into_iter().map(|index| (topic.topic, index)))
-            .collect()
-    });
+    let mut requested = BTreeSet::new();
+    let topics = body.topics.iter().flatten();
+    let named = topics.flat_map(|it| it.partitions.iter().map(|index| (it.topic, *index)));
+    for (count, (name, index)) in named.enumerate() {
+        requested.extend(scatter::find(&image, name, index));
+        shard.world.yield_after(count).await;
+    }
     let measured = measure(shard).await;
     let mut by_topic: BTreeMap<&str, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
-    for (id, bytes) in measured {
+    for (count, (id, bytes)) in measured.into_iter().enumerate() {
+        shard.world.yield_after(count).await;
         let Some(name) = name_of(&image, id) else { continue };
-        if requested.as_ref().is_some_and(|requested| !requested.contains(&(name, id.index.get())))
-        {
+        if body.topics.is_some() && !requested.contains(&id) {
             continue;
         }
         by_topic.entry(name).or_default().push(DescribeLogDirsPartition {

@@ -1,7 +1,7 @@
 //! DescribeProducers (key 61), version 0: the producer state of partitions (KIP-664). Followers
 //! respond too, so that an operator can find a transaction that hangs on one replica.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use metadata::acl::Operation;
@@ -25,28 +25,28 @@ pub(super) async fn handle(
     let body = request.decode::<DescribeProducersRequest<'_>>()?;
     let image = request.shard.view.image();
     let names = body.topics.iter().map(|topic| topic.name);
-    let rejected = authorizer.unauthorized_topics(Operation::Read, &image, names);
+    let rejected = authorizer.unauthorized_topics(Operation::Read, &image, names).await;
     let mut queries = Vec::new();
-    let mut seen = BTreeSet::new();
-    for topic in &body.topics {
+    let mut seen: BTreeMap<&str, BTreeSet<i32>> = BTreeMap::new();
+    for (count, topic) in body.topics.iter().enumerate() {
+        request.shard.world.yield_after(count).await;
+        let known = image.topic_by_name(topic.name).filter(|_| !rejected.contains(topic.name));
+        let seen = seen.entry(topic.name).or_default();
         for index in &topic.partition_indexes {
+            request.shard.world.yield_after(queries.len()).await;
             // List a repeated partition only once, so that a small request cannot cause a huge
             // response.
-            let first = seen.insert((topic.name, *index)) && !rejected.contains(topic.name);
-            let id = if first { scatter::find(&image, topic.name, *index) } else { None };
-            queries.push((id, ()));
+            queries.push((scatter::find_in(known, *index).filter(|_| seen.insert(*index)), ()));
         }
     }
     let mut results = scatter::each_replica(&request.shard, queries, producers).await.into_iter();
-    let topics = body.topics.iter().map(|topic| TopicResponse {
-        name: topic.name,
-        partitions: topic
-            .partition_indexes
-            .iter()
-            .zip(results.by_ref())
-            .map(|(index, result)| {
+    let mut topics = Vec::with_capacity(body.topics.len());
+    for topic in &body.topics {
+        let is_denied = rejected.contains(topic.name);
+        let partitions =
+            topic.partition_indexes.iter().zip(results.by_ref()).map(|(index, result)| {
                 let error_code = match &result {
-                    _ if rejected.contains(topic.name) => ErrorCode::TopicAuthorizationFailed,
+                    _ if is_denied => ErrorCode::TopicAuthorizationFailed,
                     result => result.as_ref().err().copied().unwrap_or(ErrorCode::None),
                 };
                 PartitionResponse {
@@ -55,11 +55,13 @@ pub(super) async fn handle(
                     error_message: (error_code != ErrorCode::None).then(|| error_code.about()),
                     active_producers: result.unwrap_or_default(),
                 }
-            })
-            .collect(),
-    });
+            });
+        let partitions = request.shard.world.collect(partitions).await;
+        topics.push(TopicResponse { name: topic.name, partitions });
+        request.shard.world.yield_after(topics.len()).await;
+    }
     request.encode_response(&DescribeProducersResponse {
-        topics: topics.collect(),
+        topics,
         ..DescribeProducersResponse::default()
     })
 }

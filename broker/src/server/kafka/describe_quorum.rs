@@ -69,20 +69,20 @@ pub(super) async fn handle(
             ..QuorumPartitionState::default()
         }
     };
-    let topics = body.topics.iter().map(|topic| QuorumTopicState {
-        topic_name: topic.topic_name,
-        partitions: topic
-            .partitions
-            .iter()
-            .map(|partition| describe(topic.topic_name, partition.partition_index))
-            .collect(),
-    });
+    let mut topics = Vec::new();
+    for topic in &body.topics {
+        let partitions =
+            topic.partitions.iter().map(|it| describe(topic.topic_name, it.partition_index));
+        let partitions = request.shard.world.collect(partitions).await;
+        topics.push(QuorumTopicState { topic_name: topic.topic_name, partitions });
+        request.yield_if_large().await;
+    }
     let nodes = quorum.voters.iter().filter(|_| has_more).map(|voter| QuorumNode {
         node_id: voter.id,
         listeners: vec![QuorumListener { name: LISTENER, host: &voter.host, port: voter.port }],
     });
     request.encode_response(&DescribeQuorumResponse {
-        topics: topics.collect(),
+        topics,
         nodes: nodes.collect(),
         ..DescribeQuorumResponse::default()
     })

@@ -43,6 +43,7 @@ pub(super) async fn handle(
     let mut seen = BTreeSet::new();
     for group in body.groups.iter().filter(|group| seen.insert(group.group_id)) {
         groups.push(describe(&request.shard, authorizer, &image, group).await);
+        request.shard.world.yield_if_needed().await;
     }
     if body.with_work {
         for group in &mut groups {
@@ -86,7 +87,8 @@ async fn describe<'a>(
             }
         }
         None => {
-            for id in known {
+            for (count, id) in known.into_iter().enumerate() {
+                shard.world.yield_after(count).await;
                 if let Some(topic) = image.topic(id.topic)
                     && authorizer.is_allowed(Operation::Describe, ResourceType::Topic, &topic.name)
                 {
@@ -95,11 +97,9 @@ async fn describe<'a>(
             }
         }
     }
-    let rejected = authorizer.unauthorized_topics(
-        Operation::Describe,
-        image,
-        indexes_by_topic.keys().copied(),
-    );
+    let rejected = authorizer
+        .unauthorized_topics(Operation::Describe, image, indexes_by_topic.keys().copied())
+        .await;
     let read = async |name: &str, index| match scatter::find(image, name, index) {
         _ if rejected.contains(name) => Err(ErrorCode::TopicAuthorizationFailed),
         Some(id) => progress(shard, image, group_id, id, added.binary_search(&id).is_ok()).await,
@@ -108,7 +108,13 @@ async fn describe<'a>(
     let reads = indexes_by_topic
         .iter()
         .flat_map(|(name, indexes)| indexes.iter().map(|it| read(name, *it)));
-    let results: Vec<_> = stream::iter(reads).buffered(shares::ADMIN_CONCURRENCY).collect().await;
+    let mut results = Vec::new();
+    let mut reads = stream::iter(reads).buffered(shares::ADMIN_CONCURRENCY);
+    while let Some(result) = reads.next().await {
+        results.push(result);
+        shard.world.yield_after(results.len()).await;
+    }
+    drop(reads);
     let mut results = results.into_iter();
     let mut topics = Vec::with_capacity(indexes_by_topic.len());
     for (topic_name, indexes) in indexes_by_topic {
@@ -132,6 +138,7 @@ async fn describe<'a>(
         }
         let topic_id = image.topic_id(topic_name).unwrap_or_default();
         topics.push(ShareOffsetsTopicResponse { topic_name, topic_id, partitions });
+        shard.world.yield_after(topics.len()).await;
     }
     ShareOffsetsGroupResponse { group_id, topics, ..ShareOffsetsGroupResponse::default() }
 }

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
-use std::rc::Rc;
 
 use metadata::acl::{Operation, ResourceType};
 use metadata::{Image, Topic, topic_name};
@@ -49,14 +48,15 @@ pub(super) async fn handle(
         _ => 0,
     };
     if names.is_empty() {
-        let is_visible = |topic: &&Rc<Topic>| authorizer.can_describe_topic(topic);
-        for topic in image.topics_from(Bound::Included(from)).filter(is_visible) {
-            if !page.add(topic, first_index(&topic.name)) {
+        for (count, topic) in image.topics_from(Bound::Included(from)).enumerate() {
+            request.shard.world.yield_after(count).await;
+            if authorizer.can_describe_topic(topic) && !page.add(topic, first_index(&topic.name)) {
                 break;
             }
         }
     } else {
-        for name in names.range(from..) {
+        for (count, name) in names.range(from..).enumerate() {
+            request.shard.world.yield_after(count).await;
             let is_complete = match image.topic_by_name(name) {
                 known if !authorizer.authorize_topic_name(Operation::Describe, name, known) => {
                     page.add_failed(name, ErrorCode::TopicAuthorizationFailed)

@@ -1,7 +1,5 @@
 //! DescribeTransactions (key 65), version 0: the state of transactions (KIP-664).
 
-use std::collections::BTreeMap;
-
 use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::kafka::describe_transactions::{
@@ -22,6 +20,7 @@ pub(super) async fn handle(
     let ids = dedup_names(&body.transactional_ids);
     let mut found = Vec::with_capacity(ids.len());
     for id in &ids {
+        request.shard.world.yield_if_needed().await;
         found.push(
             match authorizer.authorize(Operation::Describe, ResourceType::TransactionalId, id) {
                 true => transactions::describe(&request.shard, id).await,
@@ -29,38 +28,47 @@ pub(super) async fn handle(
             },
         );
     }
-    let states = ids.iter().zip(&found).map(|(id, found)| match found {
-        Err(code) => TransactionState {
-            error_code: *code,
-            transactional_id: id,
-            transaction_start_time_ms: -1,
-            producer_id: -1,
-            producer_epoch: -1,
-            ..TransactionState::default()
-        },
-        Ok(one) => {
-            let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-            let is_visible =
-                |topic| authorizer.is_allowed(Operation::Describe, ResourceType::Topic, topic);
-            for (topic, index) in one.partitions.iter().filter(|(topic, _)| is_visible(topic)) {
-                topics.entry(topic).or_default().push(*index);
-            }
-            let topics =
-                topics.into_iter().map(|(topic, partitions)| TopicData { topic, partitions });
-            TransactionState {
-                error_code: ErrorCode::None,
+    let mut states = Vec::with_capacity(ids.len());
+    for (id, found) in ids.iter().zip(&found) {
+        let state = match found {
+            Err(code) => TransactionState {
+                error_code: *code,
                 transactional_id: id,
-                transaction_state: one.state.name(),
-                transaction_timeout_ms: one.timeout_ms,
-                transaction_start_time_ms: one.started_ms,
-                producer_id: one.producer.id,
-                producer_epoch: one.producer.epoch,
-                topics: topics.collect(),
+                transaction_start_time_ms: -1,
+                producer_id: -1,
+                producer_epoch: -1,
+                ..TransactionState::default()
+            },
+            Ok(one) => {
+                let mut topics = Vec::new();
+                // The partitions are ordered by topic name.
+                for (count, all) in one.partitions.chunk_by(|a, b| a.0 == b.0).enumerate() {
+                    let topic = all[0].0.as_str();
+                    if authorizer.is_allowed(Operation::Describe, ResourceType::Topic, topic) {
+                        topics.push(TopicData {
+                            topic,
+                            partitions: all.iter().map(|it| it.1).collect(),
+                        });
+                    }
+                    request.shard.world.yield_after(count).await;
+                }
+                TransactionState {
+                    error_code: ErrorCode::None,
+                    transactional_id: id,
+                    transaction_state: one.state.name(),
+                    transaction_timeout_ms: one.timeout_ms,
+                    transaction_start_time_ms: one.started_ms,
+                    producer_id: one.producer.id,
+                    producer_epoch: one.producer.epoch,
+                    topics,
+                }
             }
-        }
-    });
+        };
+        states.push(state);
+        request.shard.world.yield_after(states.len()).await;
+    }
     request.encode_response(&DescribeTransactionsResponse {
-        transaction_states: states.collect(),
+        transaction_states: states,
         ..DescribeTransactionsResponse::default()
     })
 }

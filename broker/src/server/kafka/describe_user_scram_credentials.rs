@@ -29,12 +29,15 @@ pub(super) async fn handle(
     }
     let image = request.shard.view.image();
     let mut users: BTreeMap<&str, Vec<CredentialInfo>> = BTreeMap::new();
-    for ((user, mechanism), credential) in image.scram_credentials().iter() {
+    let world = &request.shard.world;
+    for (count, ((user, mechanism), credential)) in image.scram_credentials().iter().enumerate() {
+        world.yield_after(count).await;
         let (mechanism, iterations) = (mechanism.code(), credential.iterations);
         users.entry(user).or_default().push(CredentialInfo { mechanism, iterations });
     }
     let mut named: BTreeMap<&str, usize> = BTreeMap::new();
-    for user in body.users.unwrap_or_default() {
+    for (count, user) in body.users.iter().flatten().enumerate() {
+        world.yield_after(count).await;
         *named.entry(user.name).or_default() += 1;
     }
     if named.is_empty() {
@@ -52,7 +55,8 @@ pub(super) async fn handle(
             Err((ErrorCode::ResourceNotFound, format!("{what}: {user}")))
         }
     };
-    let found: Vec<Result<Vec<CredentialInfo>, _>> = named.iter().map(describe).collect();
+    let found: Vec<Result<Vec<CredentialInfo>, _>> =
+        world.collect(named.iter().map(describe)).await;
     let results = named.keys().zip(&found).map(|(user, found)| match found {
         Ok(infos) => DescribeUserScramCredentialsResult {
             user,
@@ -67,7 +71,7 @@ pub(super) async fn handle(
         },
     });
     request.encode_response(&DescribeUserScramCredentialsResponse {
-        results: results.collect(),
+        results: world.collect(results).await,
         ..DescribeUserScramCredentialsResponse::default()
     })
 }

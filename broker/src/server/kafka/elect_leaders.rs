@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use metadata::Image;
 use metadata::acl::{Operation, ResourceType};
 use metadata::control::{Command, CommandError, Election, Reply};
-use protocol::ErrorCode;
 use protocol::kafka::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
 };
+use protocol::{ErrorCode, PartitionIndex};
 
 use super::{Request, RequestError};
 use crate::controller_client::decide::{decide, image_with, unexpected};
 use crate::partitions::response::EncodedResponse;
 use crate::partitions::scatter;
-use crate::server::authorizer::{Authorizer, denied_error};
+use crate::server::authorizer::{Authorizer, denied_message};
 
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
@@ -40,41 +40,41 @@ pub(super) async fn handle(
         }
     };
     if !authorizer.authorize_cluster(Operation::Alter) {
-        let rejected = || Some(denied_error(ResourceType::Cluster));
-        let topics = body.topic_partitions.iter().flatten();
-        let results: Vec<_> = topics
-            .map(|it| (it.topic, it.partitions.iter().map(|one| (*one, rejected())).collect()))
-            .collect::<Vec<(&str, Vec<_>)>>();
+        let rejected = |index: &i32| PartitionResult {
+            partition_id: *index,
+            error_code: ErrorCode::ClusterAuthorizationFailed,
+            error_message: Some(denied_message(ResourceType::Cluster)),
+        };
+        let results = body.topic_partitions.iter().flatten().map(|it| ReplicaElectionResult {
+            topic: it.topic,
+            partition_result: it.partitions.iter().map(rejected).collect(),
+        });
+        let replica_election_results = shard.world.collect(results).await;
+        request.yield_if_large().await;
         return request.encode_response(&ElectLeadersResponse {
             error_code: ErrorCode::ClusterAuthorizationFailed,
-            replica_election_results: results
-                .iter()
-                .map(|(name, all)| topic_result(name, all))
-                .collect(),
+            replica_election_results,
             ..ElectLeadersResponse::default()
         });
     }
     let has = |image: &Image| {
-        let topics = body.topic_partitions.iter().flatten();
-        let mut named = topics.flat_map(|it| it.partitions.iter().map(|index| (it.topic, *index)));
-        named.all(|(name, index)| scatter::find(image, name, index).is_some())
+        let mut topics = body.topic_partitions.iter().flatten();
+        topics.all(|it| has_partitions(image, it.topic, it.partitions.iter().copied()))
     };
+    request.yield_if_large().await;
     let image = image_with(shard, has).await;
     let mut results = Results::new();
-    let partitions = body.topic_partitions.as_ref().map(|topics| {
-        let mut found = Vec::new();
-        for topic in topics {
-            for &index in &topic.partitions {
-                match scatter::find(&image, topic.topic, index) {
-                    Some(id) => found.push(id),
-                    None => {
-                        results.entry(topic.topic).or_default().push((index, Some(unknown())));
-                    }
-                }
-            }
+    let mut found = Vec::new();
+    let topics = body.topic_partitions.iter().flatten();
+    let named = topics.flat_map(|it| it.partitions.iter().map(|index| (it.topic, *index)));
+    for (count, (name, index)) in named.enumerate() {
+        match scatter::find(&image, name, index) {
+            Some(id) => found.push(id),
+            None => results.entry(name).or_default().push((index, Some(unknown()))),
         }
-        found
-    });
+        shard.world.yield_after(count).await;
+    }
+    let partitions = body.topic_partitions.is_some().then_some(found);
     let elected = match decide(shard, Command::Elect { partitions, kind }).await {
         Ok(Reply::Elected(elected)) => Ok(elected),
         Ok(_) => Err(unexpected()),
@@ -82,7 +82,8 @@ pub(super) async fn handle(
     };
     let error_code = match elected {
         Ok(elected) => {
-            for (id, result) in elected {
+            for (count, (id, result)) in elected.into_iter().enumerate() {
+                shard.world.yield_after(count).await;
                 if let Some(topic) = image.topic(id.topic) {
                     let of_topic = results.entry(&topic.name).or_default();
                     of_topic.push((id.index.get(), result.err()));
@@ -92,9 +93,11 @@ pub(super) async fn handle(
         }
         Err(api_error) => api_error.code,
     };
-    request.audit_codes(audit_entries(&body, &results, error_code));
-    let results: Vec<_> =
-        results.iter().map(|(topic, results)| topic_result(topic, results)).collect();
+    request.audit_many_codes(audit_entries(&body, &results, error_code)).await;
+    let results = results.iter().map(|(topic, results)| topic_result(topic, results));
+    let results = shard.world.collect(results).await;
+    request.yield_if_large().await;
+
     request.encode_response(&ElectLeadersResponse {
         error_code,
         replica_election_results: results,
@@ -130,6 +133,20 @@ fn topic_result<'a>(
         error_message: api_error.as_ref().map(|api_error| api_error.message.as_str()),
     };
     ReplicaElectionResult { topic, partition_result: results.iter().map(of_partition).collect() }
+}
+
+/// Returns true if `image` has all of these partitions of the topic `name`.
+pub(super) fn has_partitions(
+    image: &Image,
+    name: &str,
+    mut indexes: impl Iterator<Item = i32>,
+) -> bool {
+    let topic = image.topic_by_name(name);
+    indexes.all(|index| {
+        topic
+            .zip(PartitionIndex::new(index))
+            .is_some_and(|(it, index)| it.partition(index).is_some())
+    })
 }
 
 /// Kafka's error for an unknown partition.

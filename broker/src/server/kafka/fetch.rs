@@ -11,7 +11,9 @@ use std::time::Duration;
 use metadata::Image;
 use metadata::acl::Operation;
 use protocol::kafka::fetch::head::{FetchHead, FetchWriter};
-use protocol::kafka::fetch::{self, FetchRequest, LeaderIdAndEpoch, NodeEndpoint, PartitionData};
+use protocol::kafka::fetch::{
+    self, FetchPartition, FetchRequest, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
+};
 use protocol::{BrokerId, ErrorCode, PartitionIndex, TopicId, TopicPartition};
 use runtime::sync::Permit;
 use storage::AbortedTransaction;
@@ -35,6 +37,8 @@ use incremental::FetchKind;
 const READ_COMMITTED: i8 = 1;
 /// The usual size of a partition in a response, without its records.
 const PARTITION_BYTES: usize = 48;
+/// The number of partitions of a large request that are planned without yielding.
+const PARTITIONS_PER_STEP: usize = 1024;
 
 /// Reads the partitions, waits for records if necessary, and builds the response.
 pub(super) async fn handle(
@@ -132,7 +136,10 @@ impl Fetch<'_> {
 
     /// Reads and returns exactly the partitions of the request.
     async fn without_session(&self) -> Result<EncodedResponse, RequestError> {
-        let Plan { fetches, rejected } = self.plan();
+        let Plan { fetches, rejected } = match self.request.is_large() {
+            true => Box::pin(self.plan_large()).await,
+            false => self.plan(),
+        };
         let mut bounds = self.bounds();
         // The request that closes a session has no partitions.
         if !rejected.is_empty() || fetches.is_empty() {
@@ -158,36 +165,63 @@ impl Fetch<'_> {
     }
 
     fn plan(&self) -> Plan {
-        let (shard, body) = (&self.request.shard, self.body);
-        let image = shard.view.image();
-        let slots = body.topics.iter().map(|topic| topic.partitions.len()).sum();
-        let mut plan = Plan { fetches: Vec::with_capacity(slots), rejected: Vec::new() };
-        for topic in &body.topics {
+        let image = self.request.shard.view.image();
+        let mut plan = Plan::for_request(self.body);
+        for topic in &self.body.topics {
             let resolved = self.resolve(&image, self.topic_key(topic.topic, topic.topic_id));
-            for partition in &topic.partitions {
-                let index = PartitionIndex::new(partition.partition);
-                let id = resolved.and_then(|topic| {
-                    let index = index.ok_or(ErrorCode::UnknownTopicOrPartition)?;
-                    Ok(TopicPartition { topic, index })
-                });
-                match id {
-                    Ok(id) => plan.fetches.push(PartitionFetch {
-                        partition: id,
-                        offset: partition.fetch_offset,
-                        max_bytes: u32::try_from(partition.partition_max_bytes).unwrap_or(0),
-                        current_epoch: partition.current_leader_epoch,
-                        last_fetched_epoch: partition.last_fetched_epoch,
-                        source: self.source(&image, id),
-                        committed: self.is_committed(),
-                        watch: None,
-                    }),
-                    Err(code) => {
-                        plan.rejected.push((plan.fetches.len() + plan.rejected.len(), code));
-                    }
+            self.plan_partitions(&image, resolved, &topic.partitions, &mut plan);
+        }
+        plan
+    }
+
+    /// Like [`Self::plan`], but yields. Leadership is checked later, when a partition is read.
+    async fn plan_large(&self) -> Plan {
+        let shard = &self.request.shard;
+        let image = shard.view.image();
+        let mut plan = Plan::for_request(self.body);
+        for (count, topic) in self.body.topics.iter().enumerate() {
+            shard.world.yield_after(count).await;
+            let resolved = self.resolve(&image, self.topic_key(topic.topic, topic.topic_id));
+            for partitions in topic.partitions.chunks(PARTITIONS_PER_STEP) {
+                self.plan_partitions(&image, resolved, partitions, &mut plan);
+                if partitions.len() == PARTITIONS_PER_STEP {
+                    shard.world.yield_if_needed().await;
                 }
             }
         }
         plan
+    }
+
+    #[inline]
+    fn plan_partitions(
+        &self,
+        image: &Image,
+        resolved: Result<TopicId, ErrorCode>,
+        partitions: &[FetchPartition],
+        plan: &mut Plan,
+    ) {
+        for partition in partitions {
+            let index = PartitionIndex::new(partition.partition);
+            let id = resolved.and_then(|topic| {
+                let index = index.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+                Ok(TopicPartition { topic, index })
+            });
+            match id {
+                Ok(id) => plan.fetches.push(PartitionFetch {
+                    partition: id,
+                    offset: partition.fetch_offset,
+                    max_bytes: u32::try_from(partition.partition_max_bytes).unwrap_or(0),
+                    current_epoch: partition.current_leader_epoch,
+                    last_fetched_epoch: partition.last_fetched_epoch,
+                    source: self.source(image, id),
+                    committed: self.is_committed(),
+                    watch: None,
+                }),
+                Err(code) => {
+                    plan.rejected.push((plan.fetches.len() + plan.rejected.len(), code));
+                }
+            }
+        }
     }
 
     /// Removes the records of one topic if the client lost access to it while the fetch waited.
@@ -229,16 +263,17 @@ impl Fetch<'_> {
                 TopicKey::Name(name) => writer.topic(name, TopicId::ZERO, topic.len())?,
                 TopicKey::Id(id) => writer.topic("", id, topic.len())?,
             }
+            let mut known = None;
             for PartitionResponse { index, result, .. } in topic {
                 request.count_outcome(result.error);
                 let mut data = self.partition_data(*index, result);
                 if result.error != ErrorCode::None {
                     request.caller.stats.on_result(result.error);
-                    let name = match key {
-                        TopicKey::Name(name) => name,
-                        TopicKey::Id(id) => image.topic(id).map_or("", |known| &known.name),
-                    };
-                    let id = scatter::find(&image, name, *index);
+                    let known = *known.get_or_insert_with(|| match key {
+                        TopicKey::Name(name) => image.topic_by_name(name),
+                        TopicKey::Id(id) => image.topic_by_name(&image.topic(id)?.name),
+                    });
+                    let id = scatter::find_in(known, *index);
                     if let Some((leader_id, leader_epoch)) = hints.leader(shard, id, result.error) {
                         data.current_leader = LeaderIdAndEpoch { leader_id, leader_epoch };
                     }
@@ -284,6 +319,13 @@ struct Plan {
     fetches: Vec<PartitionFetch>,
     /// The request position and error code of each other partition.
     rejected: Vec<(usize, ErrorCode)>,
+}
+
+impl Plan {
+    fn for_request(body: &FetchRequest<'_>) -> Self {
+        let slots = body.topics.iter().map(|topic| topic.partitions.len()).sum();
+        Self { fetches: Vec::with_capacity(slots), rejected: Vec::new() }
+    }
 }
 
 fn endpoint<'a>(broker: &BrokerEndpoint<'a>) -> NodeEndpoint<'a> {

@@ -42,7 +42,7 @@ pub(super) async fn handle(
     };
     let many = request.version.number >= 4;
     let keys = if many { body.coordinator_keys } else { vec![body.key] };
-    let keys: Vec<_> = keys.into_iter().map(|key| (key, authorize(key))).collect();
+    let keys = shard.world.collect(keys.into_iter().map(|key| (key, authorize(key)))).await;
     // An unauthorized client must not trigger the creation of internal topics.
     let any_authorized = keys.iter().any(|(_, rejected)| rejected.is_none());
     let failed = match body.key_type {
@@ -63,31 +63,30 @@ pub(super) async fn handle(
         let leader = image.partition(partition.topic, partition.index)?.leader?;
         brokers.iter().find(|broker| broker.id == leader)
     };
-    let coordinators: Vec<Coordinator<'_>> = keys
-        .into_iter()
-        .map(|(key, rejected)| {
-            let rejected = rejected.map(|code| (code, None)).or(failed);
-            let found = if rejected.is_some() { None } else { find(key) };
-            let (code, message) = rejected.unwrap_or((ErrorCode::CoordinatorNotAvailable, None));
-            match found {
-                Some(broker) => Coordinator {
-                    key,
-                    node_id: broker.id.get(),
-                    host: broker.host,
-                    port: broker.port.into(),
-                    ..Coordinator::default()
-                },
-                None => Coordinator {
-                    key,
-                    node_id: -1,
-                    host: "",
-                    port: -1,
-                    error_code: code,
-                    error_message: message,
-                },
-            }
-        })
-        .collect();
+    let coordinators = keys.into_iter().map(|(key, rejected)| {
+        let rejected = rejected.map(|code| (code, None)).or(failed);
+        let found = if rejected.is_some() { None } else { find(key) };
+        let (code, message) = rejected.unwrap_or((ErrorCode::CoordinatorNotAvailable, None));
+        match found {
+            Some(broker) => Coordinator {
+                key,
+                node_id: broker.id.get(),
+                host: broker.host,
+                port: broker.port.into(),
+                ..Coordinator::default()
+            },
+            None => Coordinator {
+                key,
+                node_id: -1,
+                host: "",
+                port: -1,
+                error_code: code,
+                error_message: message,
+            },
+        }
+    });
+    let coordinators = shard.world.collect(coordinators).await;
+    request.yield_if_large().await;
     if many {
         return request.encode_response(&FindCoordinatorResponse {
             coordinators,

@@ -5,6 +5,7 @@
 
 mod backup;
 mod build;
+mod certificates;
 mod clients;
 mod cluster;
 mod diagnostics;
@@ -65,6 +66,7 @@ macro_rules! queries {
 queries! {
     inspect::backup::BackupQuery => backup::report;
     inspect::build::BuildQuery => build::report;
+    inspect::certificates::CertificatesQuery => certificates::report;
     inspect::clients::ClientsQuery => clients::report;
     inspect::cluster::ClusterQuery => cluster::report;
     inspect::diagnostics::MetricsQuery => diagnostics::metrics;

@@ -23,8 +23,8 @@ pub(super) async fn handle(
         Ok(all) => (ErrorCode::None, all),
         Err(code) => (code, Vec::new()),
     };
-    let set = |filter: &[&str]| filter.iter().map(|it| it.to_ascii_lowercase()).collect();
-    let (states, types) = (set(&body.states_filter), set(&body.types_filter));
+    let states = lowercase(request, &body.states_filter).await;
+    let types = lowercase(request, &body.types_filter).await;
     let matches_filter = |filter: &BTreeSet<String>, word: &str| {
         filter.is_empty() || filter.contains(&word.to_ascii_lowercase())
     };
@@ -48,4 +48,13 @@ pub(super) async fn handle(
         groups: groups.collect(),
         ..ListGroupsResponse::default()
     })
+}
+
+async fn lowercase(request: &Request, filter: &[&str]) -> BTreeSet<String> {
+    let mut words = BTreeSet::new();
+    for (count, word) in filter.iter().enumerate() {
+        words.insert(word.to_ascii_lowercase());
+        request.shard.world.yield_after(count).await;
+    }
+    words
 }

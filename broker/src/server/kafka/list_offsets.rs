@@ -5,7 +5,7 @@
 //! In version 0 Kafka returns segment boundaries; Corelog returns only the offset to start reading
 //! from.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use metadata::acl::Operation;
@@ -42,11 +42,12 @@ pub(super) async fn handle(
 ) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<ListOffsetsRequest<'_>>()?;
     let names = body.topics.iter().map(|topic| topic.name);
-    let unauthorized =
-        authorizer.unauthorized_topics(Operation::Describe, &request.shard.view.image(), names);
-    request.encode_response(
-        &respond(&request.shard, &body, request.version.number, &unauthorized).await,
-    )
+    let unauthorized = authorizer
+        .unauthorized_topics(Operation::Describe, &request.shard.view.image(), names)
+        .await;
+    let response = respond(&request.shard, &body, request.version.number, &unauthorized).await;
+    request.yield_if_large().await;
+    request.encode_response(&response)
 }
 
 /// Returns a partition's offset for `timestamp`, querying its leader if that is another broker.
@@ -95,34 +96,31 @@ pub(in crate::server) async fn respond<'a>(
     unauthorized: &BTreeSet<&str>,
 ) -> ListOffsetsResponse<'a> {
     let image = shard.view.image();
-    let (mut seen, mut twice) = (BTreeSet::new(), BTreeSet::new());
+    // Whether the request repeats a partition, by topic name and partition index.
+    let mut repeated: BTreeMap<&str, BTreeMap<i32, bool>> = BTreeMap::new();
     let mut queries = Vec::new();
-    for topic in &body.topics {
+    for (count, topic) in body.topics.iter().enumerate() {
+        shard.world.yield_after(count).await;
+        let known = image.topic_by_name(topic.name).filter(|_| !unauthorized.contains(topic.name));
+        let repeated = repeated.entry(topic.name).or_default();
         for partition in &topic.partitions {
-            let key = (topic.name, partition.partition_index);
-            if !seen.insert(key) {
-                twice.insert(key);
-            }
-            let id = scatter::find(&image, topic.name, partition.partition_index);
-            let id = id.filter(|_| !unauthorized.contains(topic.name));
+            shard.world.yield_after(queries.len()).await;
+            repeated.entry(partition.partition_index).and_modify(|it| *it = true).or_insert(false);
+            let id = scatter::find_in(known, partition.partition_index);
             let spec = offset_spec(partition.timestamp, version);
             let (epoch, committed) = (partition.current_leader_epoch, body.isolation_level == 1);
             queries.push((id, OffsetQuery { epoch, spec, committed }));
         }
     }
     let mut results = scatter::each(shard, queries, look_up).await.into_iter();
-    let topics = body.topics.iter().map(|topic| ListOffsetsTopicResponse {
-        name: topic.name,
-        partitions: topic
-            .partitions
-            .iter()
-            .zip(results.by_ref())
-            .map(|(partition, result)| {
-                let named_twice = twice.contains(&(topic.name, partition.partition_index));
+    let mut topics = Vec::with_capacity(body.topics.len());
+    for topic in &body.topics {
+        let (is_denied, repeated) = (unauthorized.contains(topic.name), &repeated[topic.name]);
+        let partitions =
+            topic.partitions.iter().zip(results.by_ref()).map(|(partition, result)| {
+                let named_twice = repeated[&partition.partition_index];
                 let result = match result {
-                    _ if unauthorized.contains(topic.name) => {
-                        Err(ErrorCode::TopicAuthorizationFailed)
-                    }
+                    _ if is_denied => Err(ErrorCode::TopicAuthorizationFailed),
                     _ if named_twice => Err(ErrorCode::InvalidRequest),
                     Err(code) if code != ErrorCode::OffsetNotAvailable => {
                         offset_spec(partition.timestamp, version).and(Err(code))
@@ -143,10 +141,12 @@ pub(in crate::server) async fn respond<'a>(
                     offset: found.offset,
                     leader_epoch: found.epoch,
                 }
-            })
-            .collect(),
-    });
-    ListOffsetsResponse { topics: topics.collect(), ..ListOffsetsResponse::default() }
+            });
+        let partitions = shard.world.collect(partitions).await;
+        topics.push(ListOffsetsTopicResponse { name: topic.name, partitions });
+        shard.world.yield_after(topics.len()).await;
+    }
+    ListOffsetsResponse { topics, ..ListOffsetsResponse::default() }
 }
 
 /// Converts a timestamp or sentinel value to an offset spec, if this request version supports it.

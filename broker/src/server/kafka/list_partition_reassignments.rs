@@ -1,15 +1,12 @@
 //! ListPartitionReassignments (key 46), version 0: lists the ongoing reassignments.
 
-use std::rc::Rc;
-
-use metadata::Topic;
 use metadata::acl::{Operation, ResourceType};
 use metadata::image::Partition;
-use protocol::ErrorCode;
 use protocol::kafka::list_partition_reassignments::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
+use protocol::{ErrorCode, PartitionIndex};
 
 use super::{Request, RequestError, brokers};
 use crate::partitions::response::EncodedResponse;
@@ -29,32 +26,39 @@ pub(super) async fn handle(
         });
     }
     let image = request.shard.view.image();
-    let of_topic = |topic: &Rc<Topic>, indexes: Option<&[i32]>| {
-        topic
-            .indexed()
-            .filter(|(index, _)| indexes.is_none_or(|indexes| indexes.contains(&index.get())))
-            .filter(|(_, partition)| !partition.target.is_empty())
-            .map(|(index, partition)| moving(index.get(), partition))
-            .collect::<Vec<_>>()
+    let world = &request.shard.world;
+    let requested = match body.topics {
+        None => image.topics().map(|topic| (Some(topic), None)).collect(),
+        Some(topics) => {
+            let topics = topics.into_iter();
+            world
+                .collect(
+                    topics.map(|it| (image.topic_by_name(it.name), Some(it.partition_indexes))),
+                )
+                .await
+        }
     };
-    let found: Vec<(Rc<Topic>, Vec<OngoingPartitionReassignment>)> = match &body.topics {
-        None => image.topics().map(|topic| (Rc::clone(topic), of_topic(topic, None))).collect(),
-        Some(topics) => topics
-            .iter()
-            .filter_map(|requested| {
-                let topic = image.topic_by_name(requested.name)?;
-                Some((Rc::clone(topic), of_topic(topic, Some(&requested.partition_indexes))))
-            })
-            .collect(),
-    };
-    let topics = found.iter().filter(|(_, partitions)| !partitions.is_empty());
+    let (mut topics, mut count) = (Vec::new(), 0);
+    for (topic, indexes) in requested {
+        let Some(topic) = topic else { continue };
+        let mut indexes =
+            indexes.unwrap_or_else(|| topic.indexed().map(|(index, _)| index.get()).collect());
+        indexes.sort_unstable();
+        indexes.dedup();
+        let mut partitions = Vec::new();
+        for index in indexes {
+            let partition = PartitionIndex::new(index).and_then(|index| topic.partition(index));
+            partitions
+                .extend(partition.filter(|it| !it.target.is_empty()).map(|it| moving(index, it)));
+            world.yield_after(count).await;
+            count += 1;
+        }
+        if !partitions.is_empty() {
+            topics.push(OngoingTopicReassignment { name: &topic.name, partitions });
+        }
+    }
     request.encode_response(&ListPartitionReassignmentsResponse {
-        topics: topics
-            .map(|(topic, partitions)| OngoingTopicReassignment {
-                name: &topic.name,
-                partitions: partitions.clone(),
-            })
-            .collect(),
+        topics,
         ..ListPartitionReassignmentsResponse::default()
     })
 }

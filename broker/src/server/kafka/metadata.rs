@@ -40,6 +40,7 @@ pub(super) async fn handle(
         return Err(RequestError::Isolated);
     }
     let requested = requested_topics(&body, request.version.number);
+    request.yield_if_large().await;
     let mut failed = AutoCreateErrors::new();
     if let Some(requested) = &requested
         && body.allow_auto_topic_creation
@@ -50,6 +51,10 @@ pub(super) async fn handle(
             RequestedTopic::Name(_) | RequestedTopic::Id(_) | RequestedTopic::Invalid => None,
         });
         let missing = names.collect();
+        // An update copies the image if a task still holds it.
+        drop(image);
+        request.yield_if_large().await;
+
         failed =
             create_allowed(&request.shard, authorizer, request.client_quotas.as_deref(), missing)
                 .await;
@@ -62,13 +67,16 @@ pub(super) async fn handle(
     let topics = match &requested {
         None => {
             // Omit topics that the client may not describe.
-            let visible = image.topics().filter(|topic| authorizer.can_describe_topic(topic));
-            visible.map(|topic| describer.describe(&image, topic)).collect()
+            let topics = image.topics().map(|topic| {
+                authorizer.can_describe_topic(topic).then(|| describer.describe(&image, topic))
+            });
+            collect_topics(request, topics).await
         }
-        Some(requested) => requested
-            .iter()
-            .map(|requested| describer.describe_requested(&image, requested, &failed))
-            .collect(),
+        Some(requested) => {
+            let topics =
+                requested.iter().map(|it| Some(describer.describe_requested(&image, it, &failed)));
+            collect_topics(request, topics).await
+        }
     };
     let listed = listed(shard, &image, &request.caller.listener.name);
     request.encode_response(&MetadataResponse {
@@ -91,6 +99,25 @@ pub(super) async fn handle(
         ),
         ..MetadataResponse::default()
     })
+}
+
+/// Collects the topics that are `Some`. Yields by the number of topics and partitions, since a few
+/// topics can have most of the partitions.
+async fn collect_topics<'a>(
+    request: &Request,
+    topics: impl Iterator<Item = Option<MetadataResponseTopic<'a>>>,
+) -> Vec<MetadataResponseTopic<'a>> {
+    const ENTRIES_PER_STEP: usize = 128;
+    let (mut all, mut entries) = (Vec::with_capacity(topics.size_hint().0), 0);
+    for topic in topics {
+        entries += 1 + topic.as_ref().map_or(0, |it| it.partitions.len());
+        all.extend(topic);
+        if entries >= ENTRIES_PER_STEP {
+            entries = 0;
+            request.shard.world.yield_if_needed().await;
+        }
+    }
+    all
 }
 
 /// Returns the requested topics without duplicates, or `None` for all topics.

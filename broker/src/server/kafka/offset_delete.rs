@@ -43,34 +43,28 @@ async fn delete<'a>(
     }
     let image = request.shard.view.image();
     let names = body.topics.iter().map(|topic| topic.name);
-    let rejected = authorizer.unauthorized_topics(Operation::Read, &image, names);
+    let rejected = authorizer.unauthorized_topics(Operation::Read, &image, names).await;
     let authorized =
         body.topics.iter().filter(|topic| !rejected.contains(topic.name)).map(|topic| {
             let indexes = topic.partitions.iter().map(|partition| partition.partition_index);
             (topic.name.to_owned(), indexes.collect())
         });
-    let codes = groups::delete_offsets(&request.shard, body.group_id, authorized.collect()).await?;
+    let authorized = request.shard.world.collect(authorized).await;
+    let codes = groups::delete_offsets(&request.shard, body.group_id, authorized).await?;
     let mut codes = codes.into_iter();
     let topics = body.topics.iter().map(|topic| {
-        let code = match rejected.contains(topic.name) {
+        let (known, is_denied) = (image.topic_by_name(topic.name), rejected.contains(topic.name));
+        let code = match is_denied {
             true => ErrorCode::TopicAuthorizationFailed,
             false => codes.next().unwrap_or(ErrorCode::UnknownServerError),
         };
-        (topic, code)
+        let partitions = topic.partitions.iter().map(|partition| {
+            let partition_index = partition.partition_index;
+            let keeps_code = is_denied || scatter::find_in(known, partition_index).is_some();
+            let error_code = if keeps_code { code } else { ErrorCode::UnknownTopicOrPartition };
+            OffsetDeleteResponsePartition { partition_index, error_code }
+        });
+        OffsetDeleteResponseTopic { name: topic.name, partitions: partitions.collect() }
     });
-    let topics = topics.map(|(topic, code)| OffsetDeleteResponseTopic {
-        name: topic.name,
-        partitions: topic
-            .partitions
-            .iter()
-            .map(|partition| {
-                let partition_index = partition.partition_index;
-                let known = scatter::find(&image, topic.name, partition_index).is_some();
-                let keeps_code = known || rejected.contains(topic.name);
-                let error_code = if keeps_code { code } else { ErrorCode::UnknownTopicOrPartition };
-                OffsetDeleteResponsePartition { partition_index, error_code }
-            })
-            .collect(),
-    });
-    Ok(topics.collect())
+    Ok(request.shard.world.collect(topics).await)
 }

@@ -44,20 +44,23 @@ async fn fetch_single_group(
     });
     let (group, require_stable) = (body.group_id.to_owned(), body.require_stable);
     let fetch = FetchOffsets { group, topics: requested, member: None, require_stable };
-    let fetched = fetch_allowed(request, authorizer, fetch.clone()).await;
+    request.yield_if_large().await;
+    let fetched = fetch_allowed(request, authorizer, fetch).await;
     let code = fetched.as_ref().err().copied().unwrap_or(ErrorCode::None);
     let found = match fetched {
         Ok(found) => found,
         // Version 1 has no group-level error field.
-        Err(_code) if request.version.number < 2 => without_offsets(&fetch),
+        Err(_code) if request.version.number < 2 => without_offsets(body),
         Err(_code) => Vec::new(),
     };
     let topics = found.iter().map(|(name, partitions)| OffsetFetchResponseTopic {
         name,
         partitions: partitions.iter().map(|one| partition(one, code)).collect(),
     });
+    let topics = request.shard.world.collect(topics).await;
+    request.yield_if_large().await;
     request.encode_response(&OffsetFetchResponse {
-        topics: topics.collect(),
+        topics,
         error_code: code,
         ..OffsetFetchResponse::default()
     })
@@ -76,44 +79,52 @@ async fn fetch_allowed(
     let image = request.shard.view.image();
     // Remove duplicate partitions, because each offset may have kilobytes of metadata.
     let mut seen: BTreeMap<&str, BTreeSet<i32>> = BTreeMap::new();
-    for (name, indexes) in fetch.topics.iter_mut().flatten() {
+    let world = &request.shard.world;
+    for (count, (name, indexes)) in fetch.topics.iter_mut().flatten().enumerate() {
+        world.yield_after(count).await;
         let seen = seen.entry(name).or_default();
-        indexes.retain(|index| seen.insert(*index));
+        for (count, index) in std::mem::take(indexes).into_iter().enumerate() {
+            if seen.insert(index) {
+                indexes.push(index);
+            }
+            world.yield_after(count).await;
+        }
     }
     let mut rejected = FetchedOffsets::new();
     if let Some(topics) = &mut fetch.topics
         && authorizer.is_enabled()
     {
-        topics.retain(|(name, indexes)| {
-            let allowed = authorizer.authorize_topic_name(
-                Operation::Describe,
-                name,
-                image.topic_by_name(name),
-            );
-            if !allowed {
+        for (count, (name, indexes)) in std::mem::take(topics).into_iter().enumerate() {
+            let known = image.topic_by_name(&name);
+            if authorizer.authorize_topic_name(Operation::Describe, &name, known) {
+                topics.push((name, indexes));
+            } else {
                 let codes =
                     indexes.iter().map(|it| (*it, Err(ErrorCode::TopicAuthorizationFailed)));
-                rejected.push((name.clone(), codes.collect()));
+                rejected.push((name, codes.collect()));
             }
-            allowed
-        });
+            world.yield_after(count).await;
+        }
     }
     let wants_all = fetch.topics.is_none();
     let mut found = groups::fetch(&request.shard, fetch).await?;
     if wants_all && authorizer.is_enabled() {
-        found.retain(|(name, _)| {
-            authorizer.is_allowed(Operation::Describe, ResourceType::Topic, name)
-        });
+        for (count, topic) in std::mem::take(&mut found).into_iter().enumerate() {
+            if authorizer.is_allowed(Operation::Describe, ResourceType::Topic, &topic.0) {
+                found.push(topic);
+            }
+            world.yield_after(count).await;
+        }
     }
     found.extend(rejected);
     Ok(found)
 }
 
 /// Returns the requested partitions without offsets.
-fn without_offsets(fetch: &FetchOffsets) -> FetchedOffsets {
-    let topics = fetch.topics.iter().flatten();
+fn without_offsets(body: &OffsetFetchRequest<'_>) -> FetchedOffsets {
+    let topics = body.topics.iter().flatten();
     let none = |indexes: &[i32]| indexes.iter().map(|index| (*index, Ok(None))).collect();
-    topics.map(|(name, indexes)| (name.clone(), none(indexes))).collect()
+    topics.map(|topic| (topic.name.to_owned(), none(&topic.partition_indexes))).collect()
 }
 
 /// The result for one group: offsets by topic name and id, and an error code.
@@ -142,6 +153,7 @@ async fn fetch_multiple_groups(
             true => fetch_group(request, authorizer, group, body.require_stable).await,
             false => GroupOffsets::error(ErrorCode::InvalidRequest),
         });
+        request.shard.world.yield_if_needed().await;
     }
     let groups = body.groups.iter().zip(&results).map(|(group, results)| {
         let known = results.topics.iter().map(|(name, id, partitions)| OffsetFetchResponseTopics {
@@ -163,10 +175,9 @@ async fn fetch_multiple_groups(
             error_code: results.code,
         }
     });
-    request.encode_response(&OffsetFetchResponse {
-        groups: groups.collect(),
-        ..OffsetFetchResponse::default()
-    })
+    let groups = request.shard.world.collect(groups).await;
+    request.yield_if_large().await;
+    request.encode_response(&OffsetFetchResponse { groups, ..OffsetFetchResponse::default() })
 }
 
 async fn fetch_group(
@@ -209,7 +220,8 @@ async fn fetch_group(
                 let id = if by_id { id(&name)? } else { TopicId::ZERO };
                 Some((name, id, partitions))
             });
-            GroupOffsets { topics: topics.collect(), unknown, code: ErrorCode::None }
+            let topics = request.shard.world.collect(topics).await;
+            GroupOffsets { topics, unknown, code: ErrorCode::None }
         }
     }
 }

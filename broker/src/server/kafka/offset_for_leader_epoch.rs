@@ -26,25 +26,25 @@ pub(super) async fn handle(
     let body = request.decode::<OffsetForLeaderEpochRequest<'_>>()?;
     let image = request.shard.view.image();
     let names = body.topics.iter().map(|topic| topic.topic);
-    let rejected = authorizer.unauthorized_topics(Operation::Describe, &image, names);
+    let rejected = authorizer.unauthorized_topics(Operation::Describe, &image, names).await;
     let mut queries = Vec::new();
-    for topic in &body.topics {
+    for (count, topic) in body.topics.iter().enumerate() {
+        request.shard.world.yield_after(count).await;
+        let known = image.topic_by_name(topic.topic).filter(|_| !rejected.contains(topic.topic));
         for partition in &topic.partitions {
-            let id = scatter::find(&image, topic.topic, partition.partition);
-            let id = id.filter(|_| !rejected.contains(topic.topic));
+            request.shard.world.yield_after(queries.len()).await;
+            let id = scatter::find_in(known, partition.partition);
             queries.push((id, (partition.current_leader_epoch, partition.leader_epoch)));
         }
     }
     let mut results = scatter::each(&request.shard, queries, end_of).await.into_iter();
-    let topics = body.topics.iter().map(|topic| OffsetForLeaderTopicResult {
-        topic: topic.topic,
-        partitions: topic
-            .partitions
-            .iter()
-            .zip(results.by_ref())
-            .map(|(partition, result)| {
+    let mut topics = Vec::with_capacity(body.topics.len());
+    for topic in &body.topics {
+        let is_denied = rejected.contains(topic.topic);
+        let partitions =
+            topic.partitions.iter().zip(results.by_ref()).map(|(partition, result)| {
                 let result = match result {
-                    _ if rejected.contains(topic.topic) => Err(ErrorCode::TopicAuthorizationFailed),
+                    _ if is_denied => Err(ErrorCode::TopicAuthorizationFailed),
                     result => result,
                 };
                 let (leader_epoch, end_offset) = result.unwrap_or((-1, -1));
@@ -54,11 +54,13 @@ pub(super) async fn handle(
                     leader_epoch,
                     end_offset,
                 }
-            })
-            .collect(),
-    });
+            });
+        let partitions = request.shard.world.collect(partitions).await;
+        topics.push(OffsetForLeaderTopicResult { topic: topic.topic, partitions });
+        request.shard.world.yield_after(topics.len()).await;
+    }
     request.encode_response(&OffsetForLeaderEpochResponse {
-        topics: topics.collect(),
+        topics,
         ..OffsetForLeaderEpochResponse::default()
     })
 }

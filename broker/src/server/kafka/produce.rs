@@ -17,6 +17,7 @@ use protocol::kafka::produce::{
 };
 use protocol::wire::Wire;
 use protocol::{ErrorCode, PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicPartition};
+use runtime::Nanos;
 
 use super::{Request, with_length};
 use crate::coordinators::transactions::{self, TRANSACTION_V2, TransactionalBatch};
@@ -59,13 +60,14 @@ pub(super) fn is_transactional(request: &Request) -> bool {
 pub(super) async fn handle_transactional(
     request: Request,
     authorizer: Authorizer,
+    arrived: Nanos,
 ) -> RequestOutcome {
     let txn_errors = verify_transaction(&request, &authorizer).await;
     let mut errors = txn_errors.into_iter().map(|code| code.map(with_message)).collect();
     if request.shard.view.schema_ids.is_used() {
         validate_schemas(&request, &authorizer, &mut errors).await;
     }
-    append(request, &authorizer, BatchOrigin::Transaction, &errors)
+    append(request, &authorizer, BatchOrigin::Transaction { arrived }, &errors)
 }
 
 /// Returns true if the request may have message sets, or writes to a topic with schema validation.
@@ -127,7 +129,7 @@ async fn validate_schemas(
         }
         batches
     };
-    schema_validation::validate(shard, &request.caller, batches, errors).await;
+    schema_validation::validate(shard, &request.caller, &request.frame, batches, errors).await;
 }
 
 fn find_topic<'i>(
@@ -253,7 +255,7 @@ fn append(
     };
     let acks = Acks::from_wire(body.acks);
     let request_error = acks.is_none().then_some(ErrorCode::InvalidRequiredAcks);
-    let mut produce = PendingProduce::new(acks.unwrap_or(Acks::Leader), author);
+    let mut produce = PendingProduce::new(&shard, acks.unwrap_or(Acks::Leader), author);
     produce.set_timeout(body.timeout_ms);
     let mut topics = Vec::with_capacity(body.topic_count);
     for topic in body.topics() {
@@ -360,6 +362,7 @@ impl AppendReply for Reply {
         let mut responses = Vec::with_capacity(self.topics.len());
         for topic in &self.topics {
             let mut partition_responses = Vec::with_capacity(topic.indexes.len());
+            let mut known = None;
             for (index, outcome) in topic.indexes.iter().zip(outcomes.by_ref()) {
                 let mut response = partition_response(*index, outcome);
                 if let Err(api_error) = outcome {
@@ -371,7 +374,8 @@ impl AppendReply for Reply {
                         response.error_code = ErrorCode::NotLeaderOrFollower;
                     }
                     self.request.count_outcome(response.error_code);
-                    let partition = scatter::find(&image, &topic.name, *index);
+                    let known = *known.get_or_insert_with(|| image.topic_by_name(&topic.name));
+                    let partition = scatter::find_in(known, *index);
                     if let Some(hint) = hints.leader(shard, partition, api_error.code) {
                         let (leader_id, leader_epoch) = hint;
                         response.current_leader = LeaderIdAndEpoch { leader_id, leader_epoch };

@@ -62,7 +62,9 @@ pub(super) async fn handle(
     authorizer: &Authorizer,
 ) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<ShareAcknowledgeRequest<'_>>()?;
-    match serve(request, authorizer, &body).await {
+    let served = serve(request, authorizer, &body).await;
+    request.yield_if_large().await;
+    match served {
         Ok((member_key, outcomes)) => respond(request, &member_key, outcomes),
         Err(rejected) => request.encode_response(&ShareAcknowledgeResponse {
             error_code: rejected.code,
@@ -83,7 +85,7 @@ async fn serve(
     if epoch == INITIAL_SESSION_EPOCH {
         return Err(ErrorCode::InvalidShareSessionEpoch.into());
     }
-    let requested = requested_partitions(&shard.view.image(), authorizer, body);
+    let requested = requested_partitions(request, authorizer, body).await;
     check_renewals(&requested.acks, body.is_renew_ack)?;
     let turn = advance_session(request, &member_key, epoch, None).await?;
     let outcomes = shares::acknowledge(shard, &member_key, requested.acks).await;
@@ -97,14 +99,18 @@ async fn serve(
     Ok((member_key, outcomes.into_iter().chain(unknown).collect()))
 }
 
-fn requested_partitions(
-    image: &Image,
+async fn requested_partitions(
+    request: &Request,
     authorizer: &Authorizer,
     body: &ShareAcknowledgeRequest<'_>,
 ) -> RequestedPartitions {
+    let image = &request.shard.view.image();
     let mut requested = RequestedPartitions::default();
+    let mut count = 0;
     for topic in &body.topics {
         for partition in &topic.partitions {
+            count += 1;
+            request.shard.world.yield_after(count).await;
             match find_allowed(image, authorizer, topic.topic_id, partition.partition_index) {
                 Ok(id) => {
                     let batches = partition.acknowledgement_batches.clone();
@@ -186,7 +192,9 @@ pub(super) async fn advance_session(
 ) -> Result<SessionUpdate, ErrorCode> {
     let (shard, caller) = (&request.shard, &request.caller);
     let connection = (shard.id, caller.stats.id);
-    let session = SessionRequest { epoch, changes, connection };
+    let has_user = epoch == INITIAL_SESSION_EPOCH && shard.config.authorization.is_some();
+    let user = has_user.then(|| caller.principal.name.clone());
+    let session = SessionRequest { epoch, changes, connection, user };
     let update = shares::advance_session(shard, member, session).await?;
     if epoch == INITIAL_SESSION_EPOCH {
         shares::close_session_on_disconnect(shard, member, &request.client, connection);

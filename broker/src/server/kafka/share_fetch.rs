@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use metadata::Image;
 use metadata::acl::Operation;
 use protocol::kafka::share_fetch::head::{self, ShareFetchHead, TopicParts};
 use protocol::kafka::share_fetch::{
@@ -63,7 +62,9 @@ pub(super) async fn handle(
 ) -> Result<EncodedResponse, RequestError> {
     request.shard.metrics.add(Count::FetchRequests, 1);
     let body = request.decode::<ShareFetchRequest<'_>>()?;
-    match serve(request, authorizer, &body).await {
+    let served = serve(request, authorizer, &body).await;
+    request.yield_if_large().await;
+    match served {
         Ok((member_key, result)) => respond(request, &member_key, result),
         Err(rejected) => {
             request.count_outcome(rejected.code);
@@ -89,7 +90,7 @@ async fn serve(
     let member_key =
         share_acknowledge::validate_member(request, authorizer, body.group_id, body.member_id)?;
     let epoch = body.share_session_epoch;
-    let requested = requested_partitions(&shard.view.image(), authorizer, body);
+    let requested = requested_partitions(request, authorizer, body).await;
     if epoch == INITIAL_SESSION_EPOCH && !requested.acks.is_empty() {
         return Err(ShareRequestError::invalid(
             "The first request of a share session must not have acknowledgements.",
@@ -190,14 +191,18 @@ fn remove_unreadable(
 }
 
 /// Extracts the request's session changes and acknowledgements.
-fn requested_partitions(
-    image: &Image,
+async fn requested_partitions(
+    request: &Request,
     authorizer: &Authorizer,
     body: &ShareFetchRequest<'_>,
 ) -> RequestedPartitions {
+    let image = &request.shard.view.image();
     let mut requested = RequestedPartitions::default();
+    let mut count = 0;
     for topic in &body.topics {
         for partition in &topic.partitions {
+            count += 1;
+            request.shard.world.yield_after(count).await;
             let batches = &partition.acknowledgement_batches;
             let index = partition.partition_index;
             match share_acknowledge::find_allowed(image, authorizer, topic.topic_id, index) {

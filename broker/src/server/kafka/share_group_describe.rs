@@ -3,15 +3,16 @@
 use std::rc::Rc;
 
 use metadata::Image;
-use metadata::acl::{Operation, ResourceType};
+use metadata::acl::ResourceType;
 use metadata::control::SHARE_VERSION;
 use protocol::kafka::share_group_describe::{
     ShareGroupDescribeRequest, ShareGroupDescribeResponse, ShareGroupDescribed, ShareGroupMember,
 };
 
 use super::consumer_group_describe::{GroupDescriber, assignment};
-use super::{Request, RequestError};
-use crate::coordinators::groups::{self, ShareMemberDescription};
+use super::list_response::ListResponse;
+use super::{Request, RequestError, dedup_names};
+use crate::coordinators::groups::{self, ShareGroupDescription, ShareMemberDescription};
 use crate::partitions::response::EncodedResponse;
 use crate::server::authorizer::Authorizer;
 use crate::shard::Shard;
@@ -23,41 +24,41 @@ pub(super) async fn handle(
 ) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<ShareGroupDescribeRequest<'_>>()?;
     let describer = GroupDescriber { request, authorizer, feature: SHARE_VERSION };
-    let describe = async |group: &str| groups::describe_share(&request.shard, group).await;
-    let is_hidden =
-        |name: &String| !authorizer.is_allowed(Operation::Describe, ResourceType::Topic, name);
-    let found = describer.describe_all(&body.group_ids, describe, |described| {
-        described.members.iter().any(|member| member.topic_names.iter().any(is_hidden))
-    });
-    let found = found.await;
-    let image = request.shard.view.image();
+    let describe_one = async |group: &str| groups::describe_share(&request.shard, group).await;
+    let hidden = |described: &ShareGroupDescription| {
+        describer.is_any_hidden(described.members.iter().map(|member| &member.topic_names))
+    };
     let include_operations = body.include_authorized_operations;
-    let groups = found.iter().map(|(group_id, described, message)| match described {
-        Ok(described) => ShareGroupDescribed {
-            group_id,
-            group_state: described.state,
-            group_epoch: described.epoch,
-            assignment_epoch: described.epoch,
-            assignor_name: "simple",
-            members: described.members.iter().map(|one| member(&image, one)).collect(),
-            authorized_operations: authorizer.authorized_operations(
-                include_operations,
-                ResourceType::Group,
+    let ids = Vec::from_iter(dedup_names(&body.group_ids));
+    let mut response = ListResponse::new::<ShareGroupDescribeResponse<'_>>(request, ids.len())?;
+    for group_id in ids {
+        let (described, message) = describer.describe(group_id, &describe_one, &hidden).await;
+        let image = request.shard.view.image();
+        let group = match &described {
+            Ok(described) => ShareGroupDescribed {
                 group_id,
-            ),
-            ..ShareGroupDescribed::default()
-        },
-        Err(code) => ShareGroupDescribed {
-            error_code: *code,
-            error_message: message.as_deref(),
-            group_id,
-            ..ShareGroupDescribed::default()
-        },
-    });
-    request.encode_response(&ShareGroupDescribeResponse {
-        groups: groups.collect(),
-        ..ShareGroupDescribeResponse::default()
-    })
+                group_state: described.state,
+                group_epoch: described.epoch,
+                assignment_epoch: described.epoch,
+                assignor_name: "simple",
+                members: described.members.iter().map(|one| member(&image, one)).collect(),
+                authorized_operations: authorizer.authorized_operations(
+                    include_operations,
+                    ResourceType::Group,
+                    group_id,
+                ),
+                ..ShareGroupDescribed::default()
+            },
+            Err(code) => ShareGroupDescribed {
+                error_code: *code,
+                error_message: message.as_deref(),
+                group_id,
+                ..ShareGroupDescribed::default()
+            },
+        };
+        response.push(&group).await?;
+    }
+    Ok(response.finish())
 }
 
 /// Responds to another broker, which needs only the state of each group.

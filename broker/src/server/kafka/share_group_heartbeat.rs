@@ -24,7 +24,7 @@ pub(super) async fn handle(
 ) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<ShareGroupHeartbeatRequest<'_>>()?;
     let names = body.subscribed_topic_names.iter().flatten().copied();
-    let allowed = authorize_member(request, authorizer, body.group_id, names);
+    let allowed = authorize_member(request, authorizer, body.group_id, names).await;
     let outcome = match allowed.and_then(|()| check(request, &body)) {
         Err(api_error) => ConsumerHeartbeatResult::error(api_error),
         Ok(()) => {

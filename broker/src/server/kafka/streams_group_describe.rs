@@ -2,7 +2,7 @@
 //!
 //! Version 1 adds the assignor. Topology descriptions (KIP-1331) are not stored.
 
-use metadata::acl::{Operation, ResourceType};
+use metadata::acl::ResourceType;
 use metadata::control::STREAMS_VERSION;
 use protocol::kafka::streams_group_describe::{
     DescribedSubtopology, DescribedTopology, StreamsAssignment, StreamsGroupDescribeRequest,
@@ -11,7 +11,8 @@ use protocol::kafka::streams_group_describe::{
 use protocol::kafka::streams_group_heartbeat::{KeyValue, StreamsTopic};
 
 use super::consumer_group_describe::GroupDescriber;
-use super::{Request, RequestError};
+use super::list_response::ListResponse;
+use super::{Request, RequestError, dedup_names};
 use crate::coordinators::groups::{
     self, StreamsGroupDescription, StreamsMemberDescription, Tasks, to_ids,
 };
@@ -30,43 +31,43 @@ pub(super) async fn handle(
 ) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<StreamsGroupDescribeRequest<'_>>()?;
     let describer = GroupDescriber { request, authorizer, feature: STREAMS_VERSION };
-    let describe = async |group: &str| groups::describe_streams(&request.shard, group).await;
-    let is_hidden =
-        |name: &&str| !authorizer.is_allowed(Operation::Describe, ResourceType::Topic, name);
+    let describe_one = async |group: &str| groups::describe_streams(&request.shard, group).await;
     let hidden = |described: &StreamsGroupDescription| {
-        authorizer.is_enabled() && described.topics().iter().any(is_hidden)
+        described.topics().iter().any(|name| describer.is_hidden(name))
     };
-    let found = describer.describe_all(&body.group_ids, describe, hidden).await;
     let include_operations = body.include_authorized_operations;
     let topology_description_status = i8::from(body.include_topology_description) * NOT_STORED;
-    let groups = found.iter().map(|(group_id, described, message)| match described {
-        Ok(described) => StreamsGroupDescribed {
-            group_id,
-            group_state: described.state,
-            group_epoch: described.epoch,
-            assignment_epoch: described.target_epoch,
-            topology: topology(described),
-            members: described.members.iter().map(member).collect(),
-            authorized_operations: authorizer.authorized_operations(
-                include_operations,
-                ResourceType::Group,
+    let ids = Vec::from_iter(dedup_names(&body.group_ids));
+    let mut response = ListResponse::new::<StreamsGroupDescribeResponse<'_>>(request, ids.len())?;
+    for group_id in ids {
+        let (described, message) = describer.describe(group_id, &describe_one, &hidden).await;
+        let group = match &described {
+            Ok(described) => StreamsGroupDescribed {
                 group_id,
-            ),
-            topology_description_status,
-            assignor_name: Some(STICKY),
-            ..StreamsGroupDescribed::default()
-        },
-        Err(code) => StreamsGroupDescribed {
-            error_code: *code,
-            error_message: message.as_deref(),
-            group_id,
-            ..StreamsGroupDescribed::default()
-        },
-    });
-    request.encode_response(&StreamsGroupDescribeResponse {
-        groups: groups.collect(),
-        ..StreamsGroupDescribeResponse::default()
-    })
+                group_state: described.state,
+                group_epoch: described.epoch,
+                assignment_epoch: described.target_epoch,
+                topology: topology(described),
+                members: described.members.iter().map(member).collect(),
+                authorized_operations: authorizer.authorized_operations(
+                    include_operations,
+                    ResourceType::Group,
+                    group_id,
+                ),
+                topology_description_status,
+                assignor_name: Some(STICKY),
+                ..StreamsGroupDescribed::default()
+            },
+            Err(code) => StreamsGroupDescribed {
+                error_code: *code,
+                error_message: message.as_deref(),
+                group_id,
+                ..StreamsGroupDescribed::default()
+            },
+        };
+        response.push(&group).await?;
+    }
+    Ok(response.finish())
 }
 
 fn topology(described: &StreamsGroupDescription) -> Option<DescribedTopology<'_>> {

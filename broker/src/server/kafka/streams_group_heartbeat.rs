@@ -45,13 +45,13 @@ pub(super) async fn handle(
     // Use relaxed decoding limits, because an application may have hundreds of small subtopologies.
     let mut from = request.body().with_relaxed_budget();
     let body = StreamsGroupHeartbeatRequest::decode(&mut from, request.version)?;
-    let heartbeat = match authorize(request, authorizer, &body).and_then(|()| check(request, &body))
-    {
-        Err(api_error) => Err(api_error),
-        Ok(()) => authorize_group_topics(request, authorizer, &body)
-            .await
-            .and_then(|()| command(request, &body)),
-    };
+    let heartbeat =
+        match authorize(request, authorizer, &body).await.and_then(|()| check(request, &body)) {
+            Err(api_error) => Err(api_error),
+            Ok(()) => authorize_group_topics(request, authorizer, &body)
+                .await
+                .and_then(|()| command(request, &body)),
+        };
     let mut outcome = match heartbeat {
         Err(api_error) => StreamsHeartbeatResult::error(api_error),
         Ok(heartbeat) => groups::streams_heartbeat(&request.shard, body.group_id, heartbeat).await,
@@ -67,7 +67,7 @@ pub(super) async fn handle(
 }
 
 /// Checks that the client may join the group and describe every topic in the topology.
-fn authorize(
+async fn authorize(
     request: &Request,
     authorizer: &Authorizer,
     body: &StreamsGroupHeartbeatRequest<'_>,
@@ -80,7 +80,7 @@ fn authorize(
             message: "The topology uses an internal or invalid topic name.",
         });
     }
-    authorize_member(request, authorizer, body.group_id, names.into_iter())
+    authorize_member(request, authorizer, body.group_id, names.into_iter()).await
 }
 
 /// A member with an outdated topology is assigned tasks of the group's topology, so it must be
@@ -98,7 +98,7 @@ async fn authorize_group_topics(
         described => described?,
     };
     if group.topology.as_ref().is_some_and(|known| topology.epoch < known.decode().epoch) {
-        authorize_member(request, authorizer, body.group_id, group.topics().into_iter())?;
+        authorize_member(request, authorizer, body.group_id, group.topics().into_iter()).await?;
     }
     Ok(())
 }
@@ -216,6 +216,7 @@ async fn create_topics(
     let names: Vec<String> = missing.iter().map(|topic| topic.name.clone()).collect();
     let create = async |commands| topics::create(&request.shard, commands, Mode::Apply).await;
     let results = run_valid(
+        &request.shard,
         missing.into_iter().map(|it| request.check_mutation_quota().map(|()| it)),
         create,
     )

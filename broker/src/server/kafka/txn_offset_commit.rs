@@ -40,12 +40,13 @@ pub(super) async fn handle(
     } else {
         None
     };
-    let (codes, topics) = validate(request, authorizer, rejected, &body);
+    let (codes, topics) = validate(request, authorizer, rejected, &body).await;
     let committed = match rejected {
         Some(code) => Err(code),
         None if !codes.iter().copied().any(yields_to_group_error) => Ok(()),
         None => commit(request, &body, topics).await,
     };
+    request.yield_if_large().await;
     let failed = committed.err().map(|code| error_for_version(code, request.version.number));
     let mut codes = codes.into_iter();
     let topic_responses = body.topics.iter().map(|topic| TxnOffsetCommitResponseTopic {
@@ -69,7 +70,7 @@ pub(super) async fn handle(
 }
 
 /// Returns each partition's error code, in request order, and the offsets that are valid.
-fn validate(
+async fn validate(
     request: &Request,
     authorizer: &Authorizer,
     rejected: Option<ErrorCode>,
@@ -81,7 +82,8 @@ fn validate(
     let unknown =
         if by_id { ErrorCode::UnknownTopicId } else { ErrorCode::UnknownTopicOrPartition };
     let (mut codes, mut topics) = (Vec::new(), Vec::new());
-    for topic in &body.topics {
+    for (count, topic) in body.topics.iter().enumerate() {
+        request.shard.world.yield_after(count).await;
         let known =
             if by_id { image.topic(topic.topic_id) } else { image.topic_by_name(topic.name) };
         let rejected = rejected.or_else(|| {
@@ -95,6 +97,7 @@ fn validate(
                 known.map_or(unknown, |known| check(known, index, text, metadata_max))
             });
             codes.push(code);
+            request.shard.world.yield_after(codes.len()).await;
             if code == ErrorCode::None {
                 let (offset, epoch) =
                     (partition.committed_offset, partition.committed_leader_epoch);

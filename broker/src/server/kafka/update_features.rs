@@ -36,7 +36,7 @@ pub(super) async fn handle(
             _ => UpgradeType::Unknown,
         },
     };
-    let updates = body.feature_updates.iter().map(update).collect();
+    let updates = request.shard.world.collect(body.feature_updates.iter().map(update)).await;
     let mode = if body.validate_only { Mode::Validate } else { Mode::Apply };
     let updated = match decide(&request.shard, Command::UpdateFeatures(updates, mode)).await {
         Ok(Reply::UpdatedFeatures(result)) => result,
@@ -45,7 +45,11 @@ pub(super) async fn handle(
     };
     if !body.validate_only {
         request
-            .audit(body.feature_updates.iter().map(|it| it.feature), std::iter::repeat(&updated));
+            .audit_many(
+                body.feature_updates.iter().map(|it| it.feature),
+                std::iter::repeat(&updated),
+            )
+            .await;
     }
     match &updated {
         Ok(()) => {

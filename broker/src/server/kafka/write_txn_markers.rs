@@ -34,9 +34,9 @@ pub(super) async fn handle(
     let response = respond(&request.shard, &body).await;
     // Brokers send this request over the native protocol, so the sender is an operator: audit it.
     let topics = response.markers.iter().flat_map(|marker| &marker.topics);
-    request.audit_codes(
-        topics.flat_map(|topic| topic.partitions.iter().map(|it| (topic.name, it.error_code))),
-    );
+    let codes =
+        topics.flat_map(|topic| topic.partitions.iter().map(|it| (topic.name, it.error_code)));
+    request.audit_many_codes(codes).await;
     request.encode_response(&response)
 }
 

@@ -154,7 +154,7 @@ fn authenticate_broker(
                 let message = "the peer's key is not the cluster's key";
                 return Err(NativeError::rejected(ErrorCode::ClusterAuthorizationFailed, message));
             }
-            connection.is_broker.set(true);
+            connection.broker_key.set(key);
             connection.stats().is_broker.set(true);
             Vec::new()
         }

@@ -9,6 +9,7 @@ use protocol::native::TABLES_MAX;
 use protocol::native::metadata::TopicRef;
 use protocol::native::metadata::{self as wire, MetadataRequestView};
 use protocol::{BrokerId, ErrorCode, TopicId, TopicPartition};
+use runtime::World;
 
 use super::handshake::lane;
 use super::{NativeError, Request};
@@ -55,18 +56,18 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<EncodedResponse, Nat
             .collect();
         let image = shard.view.image();
         let missing = names.into_iter().filter(|name| image.topic_id(name).is_none()).collect();
+        // An update copies the image if a task still holds it.
+        drop(image);
         failed =
             create_allowed(shard, &request.authorizer, request.client_quotas.as_deref(), missing)
                 .await;
     }
     let image = shard.view.image();
     let (listed, next_after) = if body.all() {
-        page(&image, &request.authorizer, body.after(), body.partitions())
+        page(&shard.world, &image, &request.authorizer, body.after(), body.partitions()).await
     } else {
-        (
-            body.topics().map(|topic| find(&image, &request.authorizer, topic, &failed)).collect(),
-            None,
-        )
+        let found = body.topics().map(|topic| find(&image, &request.authorizer, topic, &failed));
+        (shard.world.collect(found).await, None)
     };
     let mut seen_ids = BTreeSet::new();
     let mut repeated = 0;
@@ -133,7 +134,8 @@ fn find<'a>(
 
 /// Returns a page of topics in name order, starting after `after`, and the last name if more
 /// follow. A page has at least one topic, if any remain, so that the client makes progress.
-fn page<'a>(
+async fn page<'a>(
+    world: &World,
     image: &'a Image,
     authorizer: &Authorizer,
     after: &str,
@@ -142,7 +144,11 @@ fn page<'a>(
     let start = if after.is_empty() { Bound::Unbounded } else { Bound::Excluded(after) };
     let (mut listed, mut bytes) = (Vec::new(), 0);
     let mut last = None;
-    for topic in image.topics_from(start).filter(|topic| authorizer.can_describe_topic(topic)) {
+    for (count, topic) in image.topics_from(start).enumerate() {
+        world.yield_after(count).await;
+        if !authorizer.can_describe_topic(topic) {
+            continue;
+        }
         bytes += bytes_of(topic, with_partitions);
         if !listed.is_empty() && (listed.len() == PAGE_TOPICS_MAX || bytes > PAGE_BYTES_MAX) {
             return (listed, last);

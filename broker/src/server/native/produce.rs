@@ -10,6 +10,7 @@ use protocol::native::produce::{
     ProduceOutcome, ProduceRequestView, ProduceResponse as Body, RecordProblem,
 };
 use protocol::{ErrorCode, TopicPartition};
+use runtime::Nanos;
 
 use super::{
     AnyApi, Kind, NativeError, Request, encode_head, error_response, not_found, truncate_message,
@@ -33,7 +34,10 @@ const PROBLEMS_MAX: usize = 1_000;
 const KAFKA_PRODUCE_VERSION: i16 = 13;
 
 /// Assigns offsets to the request's batches. The response is sent once they are durable.
-pub(super) async fn handle(request: &Request<'_>) -> Result<RequestOutcome, NativeError> {
+pub(super) async fn handle(
+    request: &Request<'_>,
+    arrived: Nanos,
+) -> Result<RequestOutcome, NativeError> {
     let shard = request.shard;
     shard.metrics.add(Count::ProduceRequests, 1);
     let body = ProduceRequestView::read(&request.frame)?;
@@ -47,8 +51,8 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<RequestOutcome, Nati
     let acks = Acks::from_wire(body.acks());
     let rejected = acks.is_none().then_some(ErrorCode::InvalidRequiredAcks);
     let author = match body.transactional_id() {
-        Some(_) => BatchOrigin::Transaction,
-        None if request.connection.is_broker.get() => BatchOrigin::Broker,
+        Some(_) => BatchOrigin::Transaction { arrived },
+        None if request.connection.is_broker() => BatchOrigin::Broker,
         None => BatchOrigin::Client,
     };
     let schema_ids = &shard.view.schema_ids;
@@ -58,7 +62,7 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<RequestOutcome, Nati
     {
         Box::pin(validate_schemas(request, &body, &mut errors)).await;
     }
-    let mut produce = PendingProduce::new(acks.unwrap_or(Acks::Leader), author);
+    let mut produce = PendingProduce::new(shard, acks.unwrap_or(Acks::Leader), author);
     produce.set_timeout(body.timeout_ms());
     let mut partitions = Vec::with_capacity(body.len());
     let image = shard.view.image();
@@ -123,7 +127,7 @@ async fn validate_schemas(
             .collect()
     };
     let caller = request.connection.caller();
-    schema_validation::validate(shard, &caller, batches, errors).await;
+    schema_validation::validate(shard, &caller, request.bytes, batches, errors).await;
 }
 
 /// Verifies each entry against the transaction of `id` and returns its error, if any.

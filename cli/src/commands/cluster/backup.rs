@@ -1,12 +1,12 @@
 //! `corelog cluster backup`: copies the cluster's metadata from the running brokers to a file.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use client::{Admin, Cluster, ClusterConfig};
+use client::{Admin, ClientError, Cluster, ClusterConfig, ErrorCode};
 use inspect::backup::{BackupQuery, BackupReport};
 use metadata::Image;
 use metadata::backup::Backup;
@@ -27,6 +27,7 @@ const VERSION_TIMEOUT: Duration = Duration::from_secs(10);
 #[command(after_help = "\
 The backup has topics, replica assignments, configs, ACLs, quotas and SCRAM credentials, but no records and no
 consumer offsets. Keep it secret. It is taken from the broker with the newest metadata, so it needs no quorum.
+Without ACLs, run this on a broker's machine, with that broker's built-in listener as --bootstrap.
 Restore it with 'corelog cluster recover --backup FILE'.
 
 Examples:
@@ -54,19 +55,27 @@ pub(super) fn run(args: &BackupArgs, out: &mut dyn Write) -> Result<(), CliError
     let image = image.map_err(|error| invalid(error.to_string()))?;
     write_secret(&args.file, &bytes)?;
     let registered = image.brokers().map(|it| it.broker.get());
-    let silent: Vec<_> = registered.filter(|id| !responded.contains(id)).collect();
+    let silent: Vec<_> = registered.filter(|id| !responded.contains_key(id)).collect();
+    let newer = responded.iter().filter(|(_, version)| **version > backup.version.get());
+    let newer: Vec<_> = newer.map(|(id, _)| *id).collect();
     let (topics, partitions) = (image.topic_count(), image.partition_count());
     if args.json {
         let report = json!({
             "file": args.file.to_string_lossy(), "bytes": bytes.len(),
             "cluster_id": backup.cluster_id, "metadata_version": backup.version.get(),
-            "broker": broker, "unreachable_brokers": silent,
+            "broker": broker, "unreachable_brokers": silent, "brokers_with_newer_metadata": newer,
             "topics": topics, "partitions": partitions,
         });
         return print_line(out, &report.to_string());
     }
     for id in silent {
         print_line(out, &format!("broker {id} did not respond; it may have newer metadata"))?;
+    }
+    for id in newer {
+        print_line(
+            out,
+            &format!("broker {id} has newer metadata, but serves it only on its machine"),
+        )?;
     }
     let (file, Backup { cluster_id, version, .. }) = (args.file.display(), backup);
     print_line(
@@ -78,8 +87,11 @@ pub(super) fn run(args: &BackupArgs, out: &mut dyn Write) -> Result<(), CliError
     )
 }
 
-/// Returns the newest metadata, and the ids of the brokers that responded.
-async fn fetch(world: &World, config: ClusterConfig) -> Result<(BackupReport, Vec<i32>), CliError> {
+/// Returns the newest metadata that a broker serves, and the version of each that responded.
+async fn fetch(
+    world: &World,
+    config: ClusterConfig,
+) -> Result<(BackupReport, BTreeMap<i32, i64>), CliError> {
     let mut addresses: BTreeSet<String> = config.bootstrap.iter().cloned().collect();
     // After the loss of the quorum, brokers may be isolated and reject Metadata requests.
     let connected = world.timeout(VERSION_TIMEOUT, Cluster::connect(world, config.clone())).await;
@@ -96,7 +108,21 @@ async fn fetch(world: &World, config: ClusterConfig) -> Result<(BackupReport, Ve
             Err(_elapsed) => {}
         }
     }
-    let (_, _, newest) = responded.iter().max().ok_or(error)?;
-    let report = admin.inspect_at(newest, &BackupQuery::default()).await?;
-    Ok((report, responded.iter().map(|(_, broker, _)| *broker).collect()))
+    responded.sort_unstable();
+    let versions = responded.iter().map(|(version, broker, _)| (*broker, *version)).collect();
+    for (_, _, address) in responded.iter().rev() {
+        match admin.inspect_at(address, &BackupQuery::default()).await {
+            Ok(report) => return Ok((report, versions)),
+            // Without ACLs, only the broker on this machine serves the file.
+            Err(
+                denied @ ClientError::Rejected {
+                    code: ErrorCode::ClusterAuthorizationFailed, ..
+                },
+            ) => {
+                error = denied.into();
+            }
+            Err(failure) => return Err(failure.into()),
+        }
+    }
+    Err(error)
 }

@@ -148,3 +148,19 @@ fn disk_problems_make_the_cluster_unhealthy() {
     );
     assert!(health.stop_blockers(ClusterNode::Both(3)).is_empty());
 }
+
+#[test]
+fn certificates_are_reported_from_two_weeks_before_their_expiry() {
+    const DAY_MS: i64 = 86_400_000;
+    let problem = |listener: Option<&str>, expires_in_ms| {
+        let mut health = ClusterHealth::new(report(&[1, 2, 3], &[1, 2, 3]), &[1, 2, 3]);
+        let (node, listener) = ("broker 1".to_owned(), listener.map(str::to_owned));
+        health.check_certificate(CertificateStatus { node, listener, expires_in_ms });
+        health.problems.pop().map(|it| (it.severity, it.message))
+    };
+    assert_eq!(problem(None, Ok(14 * DAY_MS)), None);
+    let expiring = "the certificate of listener APPS on broker 1 expires in 13 days".to_owned();
+    assert_eq!(problem(Some("APPS"), Ok(14 * DAY_MS - 1)), Some((Severity::Warning, expiring)));
+    let expired = "the node certificate of broker 1 expired 24 h ago; new connections fail";
+    assert_eq!(problem(None, Ok(-DAY_MS)), Some((Severity::Critical, expired.to_owned())));
+}

@@ -124,10 +124,12 @@ fn quotas_are_set_and_removed() {
 }
 
 #[test]
-fn inter_broker_key_is_set_only_once() {
+fn inter_broker_key_changes_only_by_rotation() {
     let mut cluster = Cluster::of(1);
     for key in [MemberKey([1; 32]), MemberKey([2; 32])] {
         assert_eq!(cluster.run(Command::SetMemberKey(key)), Reply::Noted);
         assert_eq!(cluster.image.member_key(), Some(MemberKey([1; 32])));
     }
+    assert_eq!(cluster.run(Command::RotateMemberKey(MemberKey([3; 32]))), Reply::Noted);
+    assert_eq!(cluster.image.member_key(), Some(MemberKey([3; 32])));
 }

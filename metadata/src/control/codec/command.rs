@@ -9,7 +9,7 @@ use super::{DecodeError, Field, Fields, decode, encode, structs, variants};
 use crate::record::{BoundaryKind, BrokerRecord, DeferredMarker, LogBoundary, MemberKey};
 
 /// The highest command kind.
-const NEWEST: u8 = 47;
+const NEWEST: u8 = 48;
 
 impl Command {
     /// Appends the encoded command to `out`.
@@ -61,6 +61,7 @@ variants! { Command:
     45 RecoverMarkers(markers);
     46 RecoverTopicName(topic, name, leader_epoch);
     47 SetRenameOffset(boundary, leader_epoch);
+    48 RotateMemberKey(key);
 }
 
 variants! { BoundaryKind:

@@ -163,6 +163,7 @@ fn any_command() -> BoxedStrategy<Command> {
         some(filter()).prop_map(Command::DeleteAcls),
         (some(altered), mode()).prop_map(|(all, mode)| Command::AlterQuotas(all, mode)),
         any::<[u8; 32]>().prop_map(|key| Command::SetMemberKey(MemberKey(key))),
+        any::<[u8; 32]>().prop_map(|key| Command::RotateMemberKey(MemberKey(key))),
         (some((text(), any::<i8>())), some((text(), any::<i8>(), credential()))).prop_map(
             |(deletions, upsertions)| {
                 let decoy_key = SecretBytes(vec![1, 2]);

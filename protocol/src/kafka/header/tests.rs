@@ -10,13 +10,14 @@ use crate::kafka::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use crate::kafka::metadata::MetadataRequest;
 
 /// APIs that the oracle lacks. The `definitions` test checks their versions against Kafka.
-const NEWER: [Api; 7] = [
+const NEWER: [Api; 8] = [
     Api::StreamsGroupHeartbeat,
     Api::StreamsGroupDescribe,
     Api::UnregisterController,
     Api::Inspect,
     Api::RestoreTopic,
     Api::PurgeTopic,
+    Api::RotateClusterKey,
     Api::RestoreTieredTopic,
 ];
 

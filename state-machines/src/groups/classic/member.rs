@@ -1,5 +1,6 @@
 //! One member of a classic group.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -79,22 +80,20 @@ impl ClassicGroup {
         self.protocol.as_deref().filter(|_| self.state == ClassicGroupState::Stable)
     }
 
-    /// Whether any member subscribes to `topic`. Returns `None` if the protocol type is not
-    /// `consumer` or the subscriptions cannot be decoded.
-    pub fn is_subscribed(&self, topic: &str) -> Option<bool> {
+    /// Returns the topics that any member subscribes to. Returns `None` if the group has members,
+    /// and the protocol type is not `consumer` or the subscriptions cannot be decoded.
+    pub fn subscribed_topics(&self) -> Option<BTreeSet<&str>> {
+        if self.state == ClassicGroupState::Empty {
+            return Some(BTreeSet::new());
+        }
         if self.protocol_type.as_deref() != Some("consumer") {
             return None;
         }
-        if self.members.is_empty() {
-            return Some(false);
-        }
-        let protocol = self.protocol.as_deref()?;
-        for member in self.members.values() {
-            let metadata = member.metadata(protocol);
-            if super::super::subscription::topics(&metadata)?.any(|read| read == topic) {
-                return Some(true);
-            }
-        }
-        Some(false)
+        let metadata = self.members.values().map(|member| {
+            let known =
+                member.protocols.iter().find(|(name, _)| Some(name) == self.protocol.as_ref());
+            known.map_or(&[][..], |(_, metadata)| metadata)
+        });
+        super::super::subscription::all_topics(metadata)
     }
 }

@@ -120,17 +120,17 @@ impl ClassicGroup {
     /// Selects, among the protocols that all members support, the one most members prefer. The
     /// leader's preference breaks ties.
     pub(super) fn choose_protocol(&self) -> Option<Rc<str>> {
-        let candidate = |name: &str| self.members.values().all(|member| member.supports(name));
-        let vote_of = |member: &Member| {
-            let preferred = member.protocols.iter().find(|(name, _)| candidate(name));
-            preferred.map(|(name, _)| Rc::clone(name))
-        };
-        let votes: Vec<Rc<str>> = self.members.values().filter_map(vote_of).collect();
         let leader = self.leader.as_ref().and_then(|id| self.members.get(id));
         let order = leader.or_else(|| self.members.values().next())?;
+        let mut candidates: Vec<&Rc<str>> = order.protocols.iter().map(|(name, _)| name).collect();
+        candidates.retain(|name| self.members.values().all(|member| member.supports(name)));
+        let votes = self.members.values().filter_map(|member| {
+            member.protocols.iter().map(|(name, _)| name).find(|name| candidates.contains(name))
+        });
+        let votes: Vec<&Rc<str>> = votes.collect();
         let mut best: Option<(usize, Rc<str>)> = None;
-        for (name, _) in &order.protocols {
-            let count = votes.iter().filter(|vote| *vote == name).count();
+        for name in candidates {
+            let count = votes.iter().filter(|vote| **vote == name).count();
             if count > best.as_ref().map_or(0, |(most, _)| *most) {
                 best = Some((count, Rc::clone(name)));
             }
@@ -138,17 +138,17 @@ impl ClassicGroup {
         best.map(|(_, name)| name)
     }
 
-    /// Handles a member whose session deadline has passed.
-    pub(super) fn on_session_timeout(&mut self, now: Now, id: &str, out: &mut Vec<Action>) {
-        let Some(member) = self.members.get(id) else { return };
+    /// Handles a member whose session deadline has passed. Returns whether it was removed.
+    pub(super) fn on_session_timeout(&mut self, now: Now, id: &str, out: &mut Vec<Action>) -> bool {
+        let Some(member) = self.members.get(id) else { return false };
         // A member with a pending request is still alive, but a new member that has waited this
         // long is removed.
         if !member.is_new && (member.joining.is_some() || member.syncing.is_some()) {
             self.renew_session(now, id);
-            return;
+            return false;
         }
         self.remove(id, ErrorCode::UnknownMemberId, out);
-        self.on_members_removed(now, out);
+        true
     }
 
     /// Starts or continues a rebalance after members were removed.

@@ -1,10 +1,12 @@
 //! Server-side assignors: pure functions from subscriptions and the previous assignment to a new
 //! target assignment.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap};
 
 use protocol::{PartitionIndex, TopicId, TopicPartition};
 
+use super::super::subscribers::TopicGroup;
 use super::Partitions;
 
 /// Maximum number of balancing passes over the group. Each pass makes the assignment more even.
@@ -44,23 +46,46 @@ impl Assignor {
 pub(super) struct Subscriber<'a> {
     /// The member's sort key: its instance ID if it is static, otherwise its member ID.
     pub(super) order: &'a str,
-    /// The subscribed topics, sorted. All of them exist.
-    pub(super) topics: Vec<TopicId>,
     /// The member's previous target assignment.
     pub(super) previous: &'a Partitions,
 }
 
-/// Computes the target assignment of each member, in the order of `subscribers`. `counts` has the
-/// partition count of every subscribed topic.
+/// Existing topics that have the same subscribers. They are assigned together.
+struct Pool {
+    /// The positions of the subscribers, in ascending order.
+    members: Vec<usize>,
+    /// The IDs and partition counts of the topics, sorted.
+    topics: Vec<(TopicId, u32)>,
+    /// The partitions of these topics that each of `members` is assigned.
+    held: Vec<BinaryHeap<TopicPartition>>,
+}
+
+/// Computes the target assignment of each member, in the order of `subscribers`. `find` returns the
+/// ID and partition count of a topic.
 pub(super) fn assign(
     assignor: Assignor,
     subscribers: &[Subscriber<'_>],
-    counts: &BTreeMap<TopicId, u32>,
+    groups: Vec<TopicGroup<'_>>,
+    find: impl Fn(&str) -> Option<(TopicId, u32)>,
 ) -> Vec<Partitions> {
+    let pools = groups.into_iter().filter_map(|TopicGroup { members, names }| {
+        let mut topics: Vec<_> = names.into_iter().filter_map(&find).collect();
+        topics.sort_unstable();
+        let held = || vec![BinaryHeap::new(); members.len()];
+        (!topics.is_empty()).then(held).map(|held| Pool { members, topics, held })
+    });
+    let mut pools: Vec<Pool> = pools.collect();
     match assignor {
-        Assignor::Uniform => uniform(subscribers, counts),
-        Assignor::Range => range(subscribers, counts),
+        Assignor::Uniform => uniform(subscribers, &mut pools),
+        Assignor::Range => range(subscribers, &mut pools),
     }
+    let mut assignments = vec![Vec::new(); subscribers.len()];
+    for pool in pools {
+        for (member, held) in pool.members.into_iter().zip(pool.held) {
+            assignments[member].extend(held);
+        }
+    }
+    assignments.into_iter().map(Partitions::from_iter).collect()
 }
 
 fn partitions(topic: TopicId, count: u32) -> impl Iterator<Item = TopicPartition> {
@@ -69,143 +94,115 @@ fn partitions(topic: TopicId, count: u32) -> impl Iterator<Item = TopicPartition
         .map(move |index| TopicPartition { topic, index })
 }
 
-/// Returns the indexes of the members that subscribe to each topic.
-fn subscribers_by_topic(subscribers: &[Subscriber<'_>]) -> BTreeMap<TopicId, Vec<usize>> {
-    let mut subscribers_by_topic: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
+fn range(subscribers: &[Subscriber<'_>], pools: &mut [Pool]) {
+    for Pool { members, topics, held } in pools {
+        let mut order: Vec<usize> = (0..members.len()).collect();
+        order.sort_by_key(|at| subscribers[members[*at]].order);
+        for &(topic, count) in topics.iter() {
+            let mut of_topic = partitions(topic, count);
+            let count = count as usize;
+            let (quota, remainder) = (count / members.len(), count % members.len());
+            for (position, at) in order.iter().take(count).enumerate() {
+                let size = quota + usize::from(position < remainder);
+                held[*at].extend(of_topic.by_ref().take(size));
+            }
+        }
+    }
+}
+
+/// `pools` must start with the topics that have the fewest subscribers.
+fn uniform(subscribers: &[Subscriber<'_>], pools: &mut [Pool]) {
+    // The pool of each topic, and whether each of its partitions is assigned.
+    let mut topics: BTreeMap<TopicId, (usize, Vec<bool>)> = BTreeMap::new();
+    for (at, pool) in pools.iter().enumerate() {
+        topics.extend(
+            pool.topics.iter().map(|(id, count)| (*id, (at, vec![false; *count as usize]))),
+        );
+    }
+    // A member keeps the partitions that still exist, that it still subscribes to, and that no
+    // earlier member keeps.
+    let mut sizes = vec![0; subscribers.len()];
     for (member, subscriber) in subscribers.iter().enumerate() {
-        for topic in &subscriber.topics {
-            subscribers_by_topic.entry(*topic).or_default().push(member);
+        for partition in subscriber.previous {
+            if let Some((pool, taken)) = topics.get_mut(&partition.topic)
+                && let Ok(at) = pools[*pool].members.binary_search(&member)
+                && let Ok(index) = usize::try_from(partition.index.get())
+                && taken.get(index) == Some(&false)
+            {
+                taken[index] = true;
+                pools[*pool].held[at].push(*partition);
+                sizes[member] += 1;
+            }
         }
     }
-    subscribers_by_topic
-}
-
-fn range(subscribers: &[Subscriber<'_>], counts: &BTreeMap<TopicId, u32>) -> Vec<Partitions> {
-    let mut assignments = vec![Partitions::new(); subscribers.len()];
-    for (topic, mut members) in subscribers_by_topic(subscribers) {
-        members.sort_by_key(|member| subscribers[*member].order);
-        let count = counts.get(&topic).copied().unwrap_or(0) as usize;
-        let (quota, remainder) = (count / members.len(), count % members.len());
-        let mut of_topic = partitions(topic, u32::try_from(count).unwrap_or(u32::MAX));
-        for (position, member) in members.into_iter().enumerate() {
-            let size = quota + usize::from(position < remainder);
-            assignments[member].extend(of_topic.by_ref().take(size));
-        }
-    }
-    assignments
-}
-
-/// The members being balanced, ordered by their number of partitions.
-struct Load {
-    by_size: BTreeSet<(usize, usize)>,
-}
-
-impl Load {
-    fn new(members: &[usize], assignments: &[Partitions]) -> Self {
-        Self {
-            by_size: members.iter().map(|member| (assignments[*member].len(), *member)).collect(),
-        }
-    }
-
-    fn least(&self) -> Option<(usize, usize)> {
-        self.by_size.first().copied()
-    }
-
-    fn resize(&mut self, member: usize, before: usize, after: usize) {
-        self.by_size.remove(&(before, member));
-        self.by_size.insert((after, member));
-    }
-}
-
-fn uniform(subscribers: &[Subscriber<'_>], counts: &BTreeMap<TopicId, u32>) -> Vec<Partitions> {
-    // Topics with the same subscribers are assigned together, starting with the topics that have
-    // the fewest subscribers.
-    let mut topic_groups: BTreeMap<(usize, Vec<usize>), Vec<TopicId>> = BTreeMap::new();
-    for (topic, members) in subscribers_by_topic(subscribers) {
-        topic_groups.entry((members.len(), members)).or_default().push(topic);
-    }
-    let mut assignments = retain_previous(subscribers, counts);
-    let taken: BTreeSet<TopicPartition> = assignments.iter().flatten().copied().collect();
-    for ((_, members), topics) in &topic_groups {
-        let mut load = Load::new(members, &assignments);
-        let all = topics
-            .iter()
-            .flat_map(|topic| partitions(*topic, counts.get(topic).copied().unwrap_or(0)));
-        for partition in all.filter(|partition| !taken.contains(partition)) {
-            let Some((size, member)) = load.least() else { break };
-            assignments[member].insert(partition);
-            load.resize(member, size, size + 1);
+    for pool in pools.iter_mut() {
+        let mut load = pool.load(&sizes);
+        for &(topic, count) in &pool.topics {
+            let all = partitions(topic, count).zip(&topics[&topic].1);
+            for (partition, _) in all.filter(|(_, is_taken)| !**is_taken) {
+                let Some(mut least) = load.peek_mut() else { break };
+                let Reverse((size, at)) = &mut *least;
+                *size += 1;
+                sizes[pool.members[*at]] += 1;
+                pool.held[*at].push(partition);
+            }
         }
     }
     for _ in 0..ROUNDS_MAX {
         let mut moved = false;
-        for ((_, members), topics) in &topic_groups {
-            moved |= balance(members, topics, &mut assignments);
+        for pool in pools.iter_mut() {
+            moved |= pool.balance(&mut sizes);
         }
         if !moved {
             break;
         }
     }
-    assignments
 }
 
-/// Returns the partitions that each member can keep: those that still exist, that it still
-/// subscribes to, and that no earlier member keeps.
-fn retain_previous(
-    subscribers: &[Subscriber<'_>],
-    counts: &BTreeMap<TopicId, u32>,
-) -> Vec<Partitions> {
-    let mut taken = BTreeSet::new();
-    let exists = |partition: &TopicPartition| {
-        let count = counts.get(&partition.topic).copied().unwrap_or(0);
-        u32::try_from(partition.index.get()).is_ok_and(|index| index < count)
-    };
-    subscribers
-        .iter()
-        .map(|subscriber| {
-            let retained = subscriber.previous.iter().filter(|partition| {
-                subscriber.topics.binary_search(&partition.topic).is_ok()
-                    && exists(partition)
-                    && taken.insert(**partition)
-            });
-            retained.copied().collect()
-        })
-        .collect()
-}
-
-/// Moves partitions of `topics` from the most loaded subscribers to the least loaded. Returns
-/// whether any partition moved.
-fn balance(members: &[usize], topics: &[TopicId], assignments: &mut [Partitions]) -> bool {
-    let mut load = Load::new(members, assignments);
-    let mut donors = load.by_size.clone();
-    let mut moved = false;
-    while let Some((size, donor)) = donors.last().copied() {
-        let Some((least, recipient)) = load.least() else { break };
-        if size <= least + 1 {
-            break;
-        }
-        donors.remove(&(size, donor));
-        let of_topics =
-            |partition: &&TopicPartition| topics.binary_search(&partition.topic).is_ok();
-        // A member with no partitions of these topics has nothing to give.
-        let Some(partition) = assignments[donor].iter().rfind(of_topics).copied() else { continue };
-        assignments[donor].remove(&partition);
-        assignments[recipient].insert(partition);
-        load.resize(donor, size, size - 1);
-        load.resize(recipient, least, least + 1);
-        donors.insert((size - 1, donor));
-        if donors.remove(&(least, recipient)) {
-            donors.insert((least + 1, recipient));
-        }
-        moved = true;
+impl Pool {
+    /// Returns the number of partitions and the position of each subscriber, least loaded first.
+    fn load(&self, sizes: &[usize]) -> BinaryHeap<Reverse<(usize, usize)>> {
+        self.members.iter().enumerate().map(|(at, member)| Reverse((sizes[*member], at))).collect()
     }
-    moved
+
+    /// Moves partitions from the most loaded subscribers to the least loaded. Returns whether any
+    /// partition moved.
+    fn balance(&mut self, sizes: &mut [usize]) -> bool {
+        let least = self.members.iter().map(|member| sizes[*member]).min().unwrap_or(0);
+        let donors = self.members.iter().enumerate().map(|(at, member)| (sizes[*member], at));
+        let mut donors: BinaryHeap<(usize, usize)> =
+            donors.filter(|(size, at)| *size > least + 1 && !self.held[*at].is_empty()).collect();
+        if donors.is_empty() {
+            return false;
+        }
+        let mut load = self.load(sizes);
+        while let Some(Reverse((least, recipient))) = load.pop() {
+            // The entry is outdated if the member has given away a partition since.
+            if sizes[self.members[recipient]] != least {
+                continue;
+            }
+            let Some((size, donor)) = donors.pop().filter(|(size, _)| *size > least + 1) else {
+                break;
+            };
+            let partition = self.held[donor].pop();
+            self.held[recipient].extend(partition);
+            sizes[self.members[donor]] -= 1;
+            sizes[self.members[recipient]] += 1;
+            load.extend([Reverse((size - 1, donor)), Reverse((least + 1, recipient))]);
+            if !self.held[donor].is_empty() {
+                donors.push((size - 1, donor));
+            }
+        }
+        true
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
+    use std::collections::BTreeSet;
+    use std::rc::Rc;
 
+    use super::super::super::subscribers::{Subscribers, TopicNames, intern};
     use super::*;
 
     fn topic(number: u8) -> TopicId {
@@ -248,18 +245,19 @@ mod tests {
 
         /// Runs the assignor and returns how many partitions the remaining members lost.
         fn assign(&mut self, assignor: Assignor) -> usize {
-            let subscribers: Vec<Subscriber<'_>> = self
-                .names
-                .iter()
-                .zip(&self.subscriptions)
-                .zip(&self.previous)
-                .map(|((name, subscriptions), previous)| Subscriber {
-                    order: name,
-                    topics: subscriptions.clone(),
-                    previous,
-                })
-                .collect();
-            let assignments = assign(assignor, &subscribers, &self.counts);
+            let subscribers = self.names.iter().zip(&self.previous);
+            let subscribers: Vec<_> =
+                subscribers.map(|(order, previous)| Subscriber { order, previous }).collect();
+            let mut lists: Vec<TopicNames> = Vec::new();
+            for topics in &self.subscriptions {
+                let names = topics.iter().map(|id| Rc::from(id.get()[0].to_string()));
+                lists.push(intern(names.collect(), lists.iter()));
+            }
+            let groups = Subscribers::new(lists.iter().map(|it| [&it[..], &[]])).topic_groups();
+            let assignments = assign(assignor, &subscribers, groups, |name| {
+                let id = topic(name.parse().ok()?);
+                Some((id, *self.counts.get(&id)?))
+            });
             let all: Vec<TopicPartition> = assignments.iter().flatten().copied().collect();
             let distinct: BTreeSet<_> = all.iter().copied().collect();
             assert_eq!(all.len(), distinct.len(), "a partition was assigned twice");

@@ -14,7 +14,9 @@ use protocol::kafka::consumer_protocol::{
 use protocol::{ErrorCode, PartitionIndex, TopicPartition};
 
 use super::super::classic::{JoinParams, MemberIdentity, Protocol, SyncParams};
+use super::super::subscribers::TopicNames;
 use super::member::{ClassicMemberState, Member, MemberState};
+use super::subscription::NewSubscription;
 use super::{
     Action, ConsumerGroup, JoinResult, Now, Partitions, Reply, SyncResult, TopicCatalog, WaiterId,
     by_topic,
@@ -69,19 +71,16 @@ impl ConsumerGroup {
             // The member was removed in the meantime, and its partitions may have been reassigned.
             return Err(rejection(ErrorCode::UnknownMemberId));
         }
+        let names = self.intern(subscribed_topics(&subscription));
+        let member_id = self.known_id(&join.member_id, join.instance_id.as_deref());
+        self.check_cost(&NewSubscription { member_id, names: &names, regex: None, matches: None })
+            .map_err(|error| rejection(error.code))?;
         let id = self.find_or_admit(&join).map_err(rejection)?;
         let owned = resolve_partitions(&subscription.owned_partitions, topics);
         let timeout = join.rebalance_timeout;
-        let subscription_changed = self.update_classic_member(&id, join, version, &subscription);
-        if self.refresh_metadata_hash(topics, subscription_changed)
-            || subscription_changed
-            || self.epoch == 0
-        {
-            self.bump_epoch();
-        }
-        if self.epoch > self.target_epoch {
-            self.assign(topics);
-        }
+        let subscription_changed =
+            self.update_classic_member(&id, join, version, subscription.rack_id, names);
+        self.update_target(topics, subscription_changed);
         self.reconcile(&id, Some(&owned));
         self.set_rebalance_deadline(now, &id, Some(timeout));
         self.renew_session(now, &id);
@@ -140,10 +139,10 @@ impl ConsumerGroup {
         id: &Rc<str>,
         join: JoinParams,
         version: i16,
-        subscription: &ConsumerProtocolSubscription<'_>,
+        rack_id: Option<&str>,
+        names: TopicNames,
     ) -> bool {
         let Some(member) = self.members.get_mut(id) else { return false };
-        let names = subscribed_topics(subscription);
         let subscription_changed = member.topic_names != names || member.topic_regex.is_some();
         let before = std::mem::replace(&mut member.instance_id, join.instance_id.clone());
         let classic = ClassicMemberState {
@@ -158,7 +157,7 @@ impl ConsumerGroup {
                 now.protocols == before.protocols && now.session_timeout == before.session_timeout
             })
         });
-        let rack_id = subscription.rack_id.map(Rc::from);
+        let rack_id = rack_id.map(Rc::from);
         let same = same
             && before == join.instance_id
             && member.rack_id == rack_id
@@ -316,12 +315,9 @@ fn preferred_protocol(member: &Member) -> Option<&str> {
     first.map(|(name, _)| name.as_ref())
 }
 
-/// Returns the topic names of a subscription, sorted and deduplicated.
+/// Returns the topic names of a subscription.
 pub(super) fn subscribed_topics(subscription: &ConsumerProtocolSubscription<'_>) -> Vec<Rc<str>> {
-    let mut names: Vec<Rc<str>> = subscription.topics.iter().map(|name| Rc::from(*name)).collect();
-    names.sort_unstable();
-    names.dedup();
-    names
+    subscription.topics.iter().map(|name| Rc::from(*name)).collect()
 }
 
 /// Resolves topic names to topic IDs, dropping topics and partitions that do not exist.
@@ -383,8 +379,6 @@ mod tests {
         fn name(&self, _: TopicId) -> Option<Rc<str>> {
             None
         }
-
-        fn for_each_name(&self, _: &mut dyn FnMut(&Rc<str>)) {}
     }
 
     #[test]

@@ -1,7 +1,9 @@
 //! Builds the description of a consumer group for ConsumerGroupDescribe.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
+use super::super::subscribers::ListCopies;
 use super::member::Member;
 use super::{Assignor, ConsumerGroup, ConsumerGroupState, Partitions};
 
@@ -24,7 +26,8 @@ pub struct ConsumerMemberDescription {
     pub epoch: i32,
     pub client_id: String,
     pub client_host: String,
-    pub topic_names: Vec<String>,
+    /// Members with equal names share the list.
+    pub topic_names: Arc<[String]>,
     pub topic_regex: Option<String>,
     pub assigned: Partitions,
     pub target: Partitions,
@@ -36,6 +39,7 @@ impl ConsumerGroup {
     /// Describes the group and its members.
     pub fn describe(&self) -> ConsumerGroupDescription {
         let text = |text: &Option<Rc<str>>| text.as_deref().map(str::to_owned);
+        let mut lists = ListCopies::default();
         let member = |(id, member): (&Rc<str>, &Member)| ConsumerMemberDescription {
             id: id.as_ref().to_owned(),
             instance_id: text(&member.instance_id),
@@ -43,7 +47,7 @@ impl ConsumerGroup {
             epoch: member.epoch,
             client_id: member.client_id.as_ref().to_owned(),
             client_host: member.client_host.as_ref().to_owned(),
-            topic_names: member.topic_names.iter().map(|name| name.as_ref().to_owned()).collect(),
+            topic_names: lists.of(&member.topic_names),
             topic_regex: text(&member.topic_regex),
             assigned: member.assigned.clone(),
             target: member.target.clone(),

@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use protocol::ErrorCode;
 
+use super::super::subscribers::TopicNames;
 use super::member::{LEAVE_GROUP_EPOCH, LEAVE_GROUP_STATIC_EPOCH, Member, MemberState};
+use super::subscription::NewSubscription;
 use super::{
-    Action, ConsumerGroup, ConsumerHeartbeatResult, GroupError, Now, Partitions, Reply,
-    TopicCatalog, WaiterId,
+    Action, ConsumerGroup, ConsumerHeartbeatResult, GroupError, Now, Partitions, RegexMatches,
+    Reply, TopicCatalog, WaiterId,
 };
 
 /// A ConsumerGroupHeartbeat request, as input to the state machine. Fields that are `None` are
@@ -27,6 +29,8 @@ pub struct ConsumerHeartbeat {
     pub topic_names: Option<Vec<Rc<str>>>,
     /// An empty string removes the regular expression subscription.
     pub topic_regex: Option<Rc<str>>,
+    /// The matches of `topic_regex`. Required unless [`ConsumerGroup::has_regex`] is true.
+    pub regex_matches: Option<RegexMatches>,
     pub assignor: Option<Rc<str>>,
     /// The partitions that the member currently owns.
     pub owned: Option<Partitions>,
@@ -77,29 +81,30 @@ impl ConsumerGroup {
     fn join_or_renew(
         &mut self,
         now: Now,
-        heartbeat: ConsumerHeartbeat,
+        mut heartbeat: ConsumerHeartbeat,
         topics: &dyn TopicCatalog,
     ) -> Result<ConsumerHeartbeatResult, GroupError> {
-        // Validate everything before changing any state.
-        let resolved = self.resolve_new_regex(&heartbeat, topics)?;
-        let id = self.resolve_member(&heartbeat)?;
-        if let (Some(topic_regex), Some(resolved)) = (&heartbeat.topic_regex, resolved) {
-            self.regexes.insert(Rc::clone(topic_regex), resolved);
-        }
         let is_full = heartbeat.is_full() || heartbeat.is_join();
-        let (request_epoch, owned) = (heartbeat.epoch, heartbeat.owned.clone());
-        let (session, interval) = (heartbeat.session_timeout, heartbeat.heartbeat_interval);
-        let subscription_changed = self.update(&id, heartbeat);
-        self.refresh_regexes(now, topics);
-        if self.refresh_metadata_hash(topics, subscription_changed)
-            || subscription_changed
-            || self.epoch == 0
+        if heartbeat.is_join() {
+            // A static member that restarts must not inherit a part of its former subscription.
+            heartbeat.topic_names.get_or_insert_default();
+            heartbeat.topic_regex.get_or_insert_default();
+        }
+        // Validate everything before changing any state.
+        let names = heartbeat.topic_names.take().map(|names| self.intern(names));
+        self.check_subscription(&heartbeat, names.as_ref())?;
+        let id = self.resolve_member(&heartbeat)?;
+        if let (Some(regex), Some(matches)) =
+            (&heartbeat.topic_regex, heartbeat.regex_matches.take())
         {
-            self.bump_epoch();
+            self.regexes.entry(Rc::clone(regex)).or_insert(Some(matches));
         }
-        if self.epoch > self.target_epoch {
-            self.assign(topics);
-        }
+        let (request_epoch, owned) = (heartbeat.epoch, heartbeat.owned.take());
+        let (session, interval) = (heartbeat.session_timeout, heartbeat.heartbeat_interval);
+        let assignor = heartbeat.assignor.is_some().then(|| self.assignor());
+        let subscription_changed = self.update(&id, heartbeat, names);
+        let assignor_changed = assignor.is_some_and(|it| it != self.assignor());
+        self.update_target(topics, subscription_changed || assignor_changed);
         // A stale epoch means that a response was lost, so send the assignment again.
         let missed = self.members.get(&id).is_some_and(|member| member.epoch != request_epoch);
         let assignment_changed = self.reconcile(&id, owned.as_ref());
@@ -119,6 +124,33 @@ impl ConsumerGroup {
         let due = revocation_deadline.map_or(member.deadline, |until| member.deadline.min(until));
         self.wake_by(due);
         Ok(result)
+    }
+
+    /// Checks that the group can accept the subscription of a heartbeat, whose topics are `names`.
+    fn check_subscription(
+        &self,
+        heartbeat: &ConsumerHeartbeat,
+        names: Option<&TopicNames>,
+    ) -> Result<(), GroupError> {
+        let member_id = self.known_id(&heartbeat.member_id, heartbeat.instance_id.as_deref());
+        let member = self.members.get(member_id);
+        if member.is_none() && !heartbeat.is_join() {
+            return Err(ErrorCode::UnknownMemberId.into());
+        }
+        if names.is_none() && heartbeat.topic_regex.is_none() {
+            return Ok(());
+        }
+        let no_names = TopicNames::default();
+        let names = names.or(member.map(|it| &it.topic_names)).unwrap_or(&no_names);
+        let regex = heartbeat.topic_regex.as_deref().or_else(|| member?.topic_regex.as_deref());
+        let regex = regex.filter(|regex| !regex.is_empty());
+        let matches = match regex {
+            Some(regex) if !self.has_regex(regex) => {
+                Some(heartbeat.regex_matches.as_ref().ok_or(ErrorCode::CoordinatorLoadInProgress)?)
+            }
+            _ => None,
+        };
+        self.check_cost(&NewSubscription { member_id, names, regex, matches })
     }
 
     /// Returns the ID of the member that sent a heartbeat, adding the member if it is joining.
@@ -213,7 +245,12 @@ impl ConsumerGroup {
     }
 
     /// Updates a member's metadata from its heartbeat. Returns whether its subscription changed.
-    fn update(&mut self, id: &Rc<str>, heartbeat: ConsumerHeartbeat) -> bool {
+    fn update(
+        &mut self,
+        id: &Rc<str>,
+        heartbeat: ConsumerHeartbeat,
+        names: Option<TopicNames>,
+    ) -> bool {
         let Some(member) = self.members.get_mut(id) else { return false };
         // A classic member that joins with a heartbeat has switched to the consumer protocol.
         let mut changed = member.classic.take().is_some();
@@ -243,13 +280,9 @@ impl ConsumerGroup {
             changed = true;
         }
         let mut subscription_changed = false;
-        if let Some(mut names) = heartbeat.topic_names {
-            names.sort_unstable();
-            names.dedup();
-            if names != member.topic_names {
-                member.topic_names = names;
-                subscription_changed = true;
-            }
+        if let Some(names) = names.filter(|names| *names != member.topic_names) {
+            member.topic_names = names;
+            subscription_changed = true;
         }
         if let Some(topic_regex) = heartbeat.topic_regex {
             let topic_regex = Some(topic_regex).filter(|text| !text.is_empty());

@@ -8,6 +8,7 @@ use protocol::TopicPartition;
 use runtime::Nanos;
 
 use super::super::classic::Protocol;
+use super::super::subscribers::TopicNames;
 use super::Partitions;
 
 /// The member epoch that a member sends to leave the group.
@@ -38,8 +39,8 @@ pub(super) struct Member {
     pub(super) client_host: Rc<str>,
     /// How long the member may take to revoke partitions.
     pub(super) rebalance_timeout: Duration,
-    /// The names of the subscribed topics, sorted.
-    pub(super) topic_names: Vec<Rc<str>>,
+    /// The names of the subscribed topics. Members with equal names share the list.
+    pub(super) topic_names: TopicNames,
     pub(super) topic_regex: Option<Rc<str>>,
     pub(super) assignor: Option<Rc<str>>,
     pub(super) epoch: i32,
@@ -87,7 +88,7 @@ impl Member {
             client_id: Rc::clone(&empty),
             client_host: empty,
             rebalance_timeout: Duration::ZERO,
-            topic_names: Vec::new(),
+            topic_names: TopicNames::default(),
             topic_regex: None,
             assignor: None,
             epoch: 0,

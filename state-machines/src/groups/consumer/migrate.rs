@@ -9,6 +9,7 @@ use protocol::kafka::group_log::GroupKey;
 use protocol::wire::EncodeError;
 
 use super::super::classic::{MigratingGroup, MigratingMember};
+use super::super::subscribers::{self, TopicNames};
 use super::classic_members::{encode_assignment, resolve_partitions, subscribed_topics};
 use super::member::{ClassicMemberState, Member};
 use super::{ConsumerGroup, ConsumerGroupConfig, DirtyMemberRecords, Now, Records, TopicCatalog};
@@ -27,6 +28,7 @@ impl ConsumerGroup {
         group.next_write = migrating.next_write;
         (group.epoch, group.target_epoch) = (migrating.generation, migrating.generation);
         (group.dirty.group, group.dirty.target) = (true, true);
+        let mut previous = (Vec::<Rc<str>>::new(), TopicNames::default());
         for migrated in migrating.members {
             let metadata = migrated.protocols.first().map(|(_, metadata)| metadata)?;
             let (version, subscription) = ConsumerProtocolSubscription::read(metadata).ok()?;
@@ -46,7 +48,12 @@ impl ConsumerGroup {
             });
             let mut member = Member::new();
             member.rack_id = subscription.rack_id.map(Rc::from);
-            member.topic_names = subscribed_topics(&subscription);
+            // Equal subscriptions are usually in the same order, so most need no copy.
+            if !previous.0.iter().map(|name| &**name).eq(subscription.topics.iter().copied()) {
+                let names = subscribed_topics(&subscription);
+                previous = (names.clone(), subscribers::intern(names, std::iter::empty()));
+            }
+            member.topic_names = Rc::clone(&previous.1);
             member.client_id = migrated.client_id;
             member.client_host = migrated.client_host;
             member.rebalance_timeout = migrated.rebalance_timeout;
@@ -71,6 +78,7 @@ impl ConsumerGroup {
             group.dirty.members.insert(Rc::clone(&migrated.id), dirty);
             group.members.insert(migrated.id, member);
         }
+        subscribers::intern_all(group.members.values_mut().map(|member| &mut member.topic_names));
         Some(group)
     }
 

@@ -15,6 +15,7 @@ use protocol::reader::DecodeError;
 use protocol::wire::EncodeError;
 use protocol::{PartitionIndex, TopicId, TopicPartition};
 
+use super::super::subscribers;
 use super::member::{ClassicMemberState, Member, MemberState};
 use super::{ConsumerGroup, DirtyMemberRecords, DirtyRecords, Now, Partitions, Records};
 
@@ -236,7 +237,8 @@ impl ConsumerGroup {
                 member.revocation_deadline = Some(now.at + member.rebalance_timeout);
             }
         }
-        self.mark_regexes_unresolved();
+        subscribers::intern_all(self.members.values_mut().map(|member| &mut member.topic_names));
+        self.regexes = self.used_regexes().into_iter().map(|regex| (regex, None)).collect();
         self.empty_since_ms = now.wall_ms;
         self.metadata_version = None;
         self.wake_at = self.next_deadline();
@@ -258,9 +260,8 @@ impl Member {
         self.rack_id = value.rack_id.map(Rc::from);
         self.client_id = Rc::from(value.client_id);
         self.client_host = Rc::from(value.client_host);
-        self.topic_names =
-            value.subscribed_topic_names.iter().map(|name| Rc::from(*name)).collect();
-        self.topic_names.sort_unstable();
+        let names = value.subscribed_topic_names.iter().map(|name| Rc::from(*name));
+        self.topic_names = subscribers::intern(names.collect(), std::iter::empty());
         self.topic_regex =
             value.subscribed_topic_regex.filter(|text| !text.is_empty()).map(Rc::from);
         let millis = u64::try_from(value.rebalance_timeout_ms).unwrap_or(0);

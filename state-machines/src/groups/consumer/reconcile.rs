@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use protocol::TopicId;
 use runtime::Nanos;
 
+use super::super::subscribers::Subscribers;
 use super::assign::{self, Assignor, Subscriber};
 use super::member::{Member, MemberState};
 use super::{ConsumerGroup, Now, Partitions, TopicCatalog};
@@ -27,26 +27,15 @@ impl ConsumerGroup {
 
     /// Computes the target assignment for the current group epoch.
     pub(super) fn assign(&mut self, topics: &dyn TopicCatalog) {
-        let mut counts: BTreeMap<TopicId, u32> = BTreeMap::new();
-        let subscribers: Vec<Subscriber<'_>> = self
-            .members
-            .iter()
-            .map(|(id, member)| {
-                let mut subscribed: Vec<TopicId> = self
-                    .topics_of(member)
-                    .filter_map(|name| {
-                        let (id, partitions) = topics.find(name)?;
-                        counts.insert(id, partitions);
-                        Some(id)
-                    })
-                    .collect();
-                subscribed.sort_unstable();
-                subscribed.dedup();
-                let order = member.instance_id.as_deref().unwrap_or(id);
-                Subscriber { order, topics: subscribed, previous: &member.target }
-            })
-            .collect();
-        let assignments = assign::assign(self.assignor(), &subscribers, &counts);
+        let subscriptions = self.members.values().map(|member| self.subscription_of(member));
+        let groups = Subscribers::new(subscriptions).topic_groups();
+        let subscribers = self.members.iter().map(|(id, member)| Subscriber {
+            order: member.instance_id.as_deref().unwrap_or(id),
+            previous: &member.target,
+        });
+        let subscribers: Vec<Subscriber<'_>> = subscribers.collect();
+        let assignments =
+            assign::assign(self.assignor(), &subscribers, groups, |it| topics.find(it));
         drop(subscribers);
         debug_assert_eq!(assignments.len(), self.members.len(), "each member needs an assignment");
         debug_assert_eq!(

@@ -1,22 +1,17 @@
-//! Subscriptions by topic name and by regular expression.
+//! The topics that the members of a consumer group subscribe to, and their metadata.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
-use std::time::Duration;
 
 use metadata::Image;
-use protocol::{ErrorCode, TopicId};
-use regex::{Regex, RegexBuilder};
+use protocol::TopicId;
 
-use super::{ConsumerGroup, ConsumerHeartbeat, GroupError, Member, Now};
+use super::super::subscribers::{self, Subscribers, Subscription, TopicNames};
+use super::{ConsumerGroup, GroupError, Member, RegexMatches, SUBSCRIPTIONS_TOO_COSTLY};
 
-/// Maximum length of a subscription's regular expression.
-const REGEX_BYTES_MAX: usize = 4096;
-/// Memory limit for a compiled regular expression, and separately for its DFA cache.
-const COMPILED_BYTES_MAX: usize = 1 << 20;
-/// Minimum interval between resolutions of regular expressions, because each one scans all topic
-/// names.
-const REGEX_REFRESH_INTERVAL: Duration = Duration::from_secs(10);
+/// What each distinct regular expression adds to the cost of a group's subscriptions. It is matched
+/// against all topic names after every metadata change.
+const REGEX_COST: usize = 1_000;
 
 /// The topic metadata that a group needs.
 pub trait TopicCatalog {
@@ -26,8 +21,6 @@ pub trait TopicCatalog {
     fn find(&self, name: &str) -> Option<(TopicId, u32)>;
     /// Returns the name of the topic with this ID.
     fn name(&self, id: TopicId) -> Option<Rc<str>>;
-    /// Visits the name of every topic that the requesting client is authorized to describe.
-    fn for_each_name(&self, visit: &mut dyn FnMut(&Rc<str>));
 }
 
 impl TopicCatalog for Image {
@@ -43,92 +36,85 @@ impl TopicCatalog for Image {
     fn name(&self, id: TopicId) -> Option<Rc<str>> {
         self.topic(id).map(|topic| Rc::clone(&topic.name))
     }
-
-    fn for_each_name(&self, visit: &mut dyn FnMut(&Rc<str>)) {
-        for topic in self.topics() {
-            visit(&topic.name);
-        }
-    }
 }
 
-/// The topics that a regular expression matches.
-#[derive(Debug, Default)]
-pub(super) struct ResolvedRegex {
-    /// The metadata version against which the regular expression was resolved.
-    version: i64,
-    names: Vec<Rc<str>>,
-}
-
-impl ResolvedRegex {
-    fn resolve(regex: &str, topics: &dyn TopicCatalog) -> Result<Self, GroupError> {
-        let regex = compile_topic_regex(regex)?;
-        let mut names = Vec::new();
-        topics.for_each_name(&mut |name| {
-            if regex.is_match(name) {
-                names.push(Rc::clone(name));
-            }
-        });
-        Ok(Self { version: topics.version(), names })
-    }
-}
-
-/// Compiles a client's regular expression so that it matches whole topic names.
-///
-/// # Errors
-/// `InvalidRegularExpression` if the pattern is invalid or too large.
-pub fn compile_topic_regex(regex: &str) -> Result<Regex, GroupError> {
-    let invalid = GroupError {
-        code: ErrorCode::InvalidRegularExpression,
-        message: "SubscribedTopicRegex is not a valid regular expression, or too large.",
-    };
-    if regex.len() > REGEX_BYTES_MAX {
-        return Err(invalid);
-    }
-    let build = |text: &str| {
-        RegexBuilder::new(text)
-            .size_limit(COMPILED_BYTES_MAX)
-            .dfa_size_limit(COMPILED_BYTES_MAX)
-            .build()
-            .map_err(|_error| invalid)
-    };
-    // Compile the pattern alone first, so that the added parentheses cannot balance an invalid
-    // pattern such as `a)(b`.
-    build(regex)?;
-    build(&format!(r"\A(?:{regex})\z"))
+/// The subscription that a request asks for.
+pub(super) struct NewSubscription<'a> {
+    /// The member that has this subscription afterwards. It is not in the group if it is new.
+    pub(super) member_id: &'a str,
+    pub(super) names: &'a TopicNames,
+    pub(super) regex: Option<&'a str>,
+    /// The matches of `regex`, if it is new to the group.
+    pub(super) matches: Option<&'a RegexMatches>,
 }
 
 impl ConsumerGroup {
-    /// Resolves the heartbeat's regular expression if it is new to the group.
-    pub(super) fn resolve_new_regex(
-        &self,
-        heartbeat: &ConsumerHeartbeat,
-        topics: &dyn TopicCatalog,
-    ) -> Result<Option<ResolvedRegex>, GroupError> {
-        match heartbeat.topic_regex.as_deref() {
-            None | Some("") => Ok(None),
-            Some(known) if self.regexes.contains_key(known) => Ok(None),
-            Some(new) => ResolvedRegex::resolve(new, topics).map(Some),
-        }
+    /// Returns the ID that the group has for the sender of a request. A static member that has
+    /// restarted still has its previous ID.
+    pub(super) fn known_id<'a>(&'a self, member_id: &'a str, instance_id: Option<&str>) -> &'a str {
+        instance_id.and_then(|name| self.static_members.get(name)).map_or(member_id, |id| id)
     }
 
-    /// Resolves the regular expressions again after a metadata change. As in Kafka, this uses the
-    /// ACLs of the member whose heartbeat triggers the refresh.
-    pub(super) fn refresh_regexes(&mut self, now: Now, topics: &dyn TopicCatalog) {
-        let outdated = self.regexes.values().any(|resolved| resolved.version != topics.version());
-        if !outdated || now.at < self.next_regex_refresh {
-            return;
+    /// Sorts `names`, and returns the list of a member that has the same names, if there is one.
+    pub(super) fn intern(&self, names: Vec<Rc<str>>) -> TopicNames {
+        subscribers::intern(names, self.members.values().map(|member| &member.topic_names))
+    }
+
+    /// Checks that a new or changed subscription keeps the group within its cost limit. A group
+    /// that is above the limit already, for example after an upgrade, still accepts a subscription
+    /// that one of its members has.
+    pub(super) fn check_cost(&self, new: &NewSubscription<'_>) -> Result<(), GroupError> {
+        let is_same = |member: &Member| {
+            member.topic_names == *new.names && member.topic_regex.as_deref() == new.regex
+        };
+        if !self.members.get(new.member_id).is_some_and(is_same)
+            && self.exceeds_cost(Some(new))
+            && !(self.is_too_costly() && self.members.values().any(is_same))
+        {
+            return Err(SUBSCRIPTIONS_TOO_COSTLY);
         }
-        (self.metadata_version, self.next_regex_refresh) = (None, now.at + REGEX_REFRESH_INTERVAL);
-        for (regex, resolved) in &mut self.regexes {
-            // The pattern compiled before, so this cannot fail.
-            if let Ok(newer) = ResolvedRegex::resolve(regex, topics) {
-                *resolved = newer;
-            }
+        Ok(())
+    }
+
+    /// Whether the subscriptions exceed [`super::ConsumerGroupConfig::cost_max`].
+    pub fn is_too_costly(&self) -> bool {
+        self.exceeds_cost(None)
+    }
+
+    fn exceeds_cost(&self, new: Option<&NewSubscription<'_>>) -> bool {
+        let others =
+            self.members.iter().filter(|(id, _)| new.is_none_or(|it| it.member_id != &***id));
+        let others = others.map(|(_, member)| member);
+        let mut regexes = BTreeSet::from_iter(new.and_then(|it| it.regex));
+        regexes.extend(others.clone().filter_map(|member| member.topic_regex.as_deref()));
+        let new = new.map(|it| {
+            [&it.names[..], it.matches.map_or_else(|| self.matched(it.regex), |it| &it.names)]
+        });
+        let subscribers = Subscribers::new(others.map(|it| self.subscription_of(it)).chain(new));
+        let max = self.config.cost_max.checked_sub(regexes.len() * REGEX_COST);
+        max.is_none_or(|max| subscribers.cost_exceeds(max))
+    }
+
+    /// Increments the group epoch if a subscription or a subscribed topic has changed, and computes
+    /// the target assignment if it is outdated. The previous target stays in force while a regular
+    /// expression is unresolved, because its members would otherwise lose their partitions.
+    pub(super) fn update_target(&mut self, topics: &dyn TopicCatalog, subscription_changed: bool) {
+        if subscription_changed || self.has_unresolved_regex() {
+            self.drop_unused_regexes();
+        }
+        let is_resolved = !self.has_unresolved_regex();
+        let topics_changed =
+            is_resolved && self.refresh_metadata_hash(topics, subscription_changed);
+        if topics_changed || subscription_changed || self.epoch == 0 {
+            self.bump_epoch();
+        }
+        if is_resolved && self.epoch > self.target_epoch {
+            self.assign(topics);
         }
     }
 
     /// Recomputes the hash of the subscribed topics if needed. Returns whether the hash changed.
-    pub(super) fn refresh_metadata_hash(
+    fn refresh_metadata_hash(
         &mut self,
         topics: &dyn TopicCatalog,
         subscription_changed: bool,
@@ -137,52 +123,30 @@ impl ConsumerGroup {
         if self.metadata_version == Some(version) && !subscription_changed {
             return false;
         }
-        if subscription_changed {
-            self.drop_unused_regexes();
-        }
         self.metadata_version = Some(version);
-        let subscribed: BTreeSet<(TopicId, u32)> =
-            self.all_topics().into_iter().filter_map(|name| topics.find(name)).collect();
+        let matched = self.regexes.values().flatten().flat_map(|matches| &matches.names);
+        let names: BTreeSet<&str> = self.named_topics().chain(matched.map(AsRef::as_ref)).collect();
+        let subscribed = names.into_iter().filter_map(|name| topics.find(name)).collect();
         let new_hash = metadata_hash(&subscribed);
         std::mem::replace(&mut self.metadata_hash, new_hash) != new_hash
     }
 
-    fn drop_unused_regexes(&mut self) {
-        let used: BTreeSet<&str> =
-            self.members.values().filter_map(|member| member.topic_regex.as_deref()).collect();
-        self.regexes.retain(|regex, _| used.contains(regex.as_ref()));
+    fn named_topics(&self) -> impl Iterator<Item = &str> {
+        subscribers::distinct_names(self.members.values().map(|member| &member.topic_names))
     }
 
-    fn all_topics(&self) -> BTreeSet<&str> {
-        let named = self.members.values().flat_map(|member| &member.topic_names);
-        let resolved = self.regexes.values().flat_map(|resolved| &resolved.names);
-        named.chain(resolved).map(AsRef::as_ref).collect()
+    pub(super) fn subscription_of<'a>(&'a self, member: &'a Member) -> Subscription<'a> {
+        [&member.topic_names, self.matched(member.topic_regex.as_deref())]
     }
 
-    /// Returns the names of the topics that a member subscribes to, by name or by regular
-    /// expression.
-    pub(super) fn topics_of<'a>(&'a self, member: &'a Member) -> impl Iterator<Item = &'a str> {
-        let resolved = member.topic_regex.as_ref().and_then(|text| self.regexes.get(text));
-        let resolved = resolved.into_iter().flat_map(|resolved| &resolved.names);
-        member.topic_names.iter().chain(resolved).map(AsRef::as_ref)
-    }
-
-    /// Whether any member subscribes to `topic`. An unresolved regular expression is assumed to
-    /// match.
-    pub fn is_subscribed(&self, topic: &str) -> bool {
-        self.members.values().any(|member| {
-            let unknown =
-                member.topic_regex.as_ref().is_some_and(|text| !self.regexes.contains_key(text));
-            unknown || self.topics_of(member).any(|name| name == topic)
-        })
-    }
-
-    /// Marks replayed regular expressions as unresolved, so that the next heartbeat resolves them.
-    pub(super) fn mark_regexes_unresolved(&mut self) {
-        let texts = self.members.values().filter_map(|member| member.topic_regex.clone());
-        let unresolved = || ResolvedRegex { version: -1, names: Vec::new() };
-        let expected: BTreeMap<_, _> = texts.map(|text| (text, unresolved())).collect();
-        self.regexes = expected;
+    /// Returns the topics that any member subscribes to, or `None` while a regular expression is
+    /// unresolved.
+    pub fn subscribed_topics(&self) -> Option<BTreeSet<&str>> {
+        let mut names: Vec<&str> = self.named_topics().collect();
+        for regex in self.used_regexes() {
+            names.extend(self.regexes.get(&regex)?.as_ref()?.names.iter().map(|name| &**name));
+        }
+        Some(names.into_iter().collect())
     }
 }
 
@@ -205,27 +169,6 @@ fn metadata_hash(topics: &BTreeSet<(TopicId, u32)>) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn regex_matches_whole_names_only() {
-        let matches = |regex: &str, name: &str| {
-            compile_topic_regex(regex)
-                .map(|compiled| compiled.is_match(name))
-                .map_err(|error| error.code)
-        };
-        assert_eq!(matches("orders.*", "orders-v2"), Ok(true));
-        assert_eq!(matches("orders", "orders-v2"), Ok(false));
-        assert_eq!(matches("orders", "reorders"), Ok(false));
-        assert_eq!(matches("a|b", "ab"), Ok(false));
-        assert_eq!(matches("^a.*$", "abc"), Ok(true));
-        assert_eq!(matches("(?i)ORDERS", "orders"), Ok(true));
-        let wrong = Err(ErrorCode::InvalidRegularExpression);
-        // RE2 syntax has no look-around or back-references.
-        for bad in ["(", "a)(b", "[", "(?=a)", r"(a)\1", "*", "((a{1000}){1000}){1000}"] {
-            assert_eq!(matches(bad, "a"), wrong, "{bad}");
-        }
-        assert_eq!(matches(&"a".repeat(REGEX_BYTES_MAX + 1), "a"), wrong);
-    }
 
     #[test]
     fn metadata_hash_depends_on_topics_and_partition_counts() {

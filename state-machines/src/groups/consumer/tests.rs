@@ -21,9 +21,11 @@ use runtime::Nanos;
 use super::super::classic::{JoinParams, MemberIdentity, SyncParams};
 use super::member::MemberState;
 use super::*;
+use crate::pattern::match_names;
 use crate::scenario::{scenarios, seconds};
 
 mod random;
+mod subscriptions;
 
 /// The topic metadata of a test, by topic name.
 #[derive(Debug, Default)]
@@ -94,9 +96,21 @@ impl TopicCatalog for TestTopics {
     fn name(&self, id: TopicId) -> Option<Rc<str>> {
         self.topics.iter().find(|(_, (known, _))| *known == id).map(|(name, _)| Rc::clone(name))
     }
+}
 
-    fn for_each_name(&self, visit: &mut dyn FnMut(&Rc<str>)) {
-        self.topics.keys().for_each(visit);
+impl TestTopics {
+    fn resolve(&self, regex: &str) -> Option<RegexMatches> {
+        let matched = match_names(regex, self.topics.keys().map(AsRef::as_ref)).ok()?;
+        let names = self.topics.keys().zip(matched).filter(|(_, is_match)| *is_match);
+        let names = names.map(|(name, _)| Rc::clone(name)).collect();
+        Some(RegexMatches { version: self.version, names })
+    }
+
+    /// Refreshes the group's regular expressions if that is due.
+    fn refresh(&self, group: &mut ConsumerGroup, now: Now, member: &str) -> Option<RegexRefresh> {
+        let due = group.begin_regex_refresh(now, member, self);
+        let resolved: Vec<_> = due.iter().map(|it| (Rc::clone(it), self.resolve(it))).collect();
+        (!resolved.is_empty()).then(|| group.end_regex_refresh(now, resolved, self, &|_| true))
     }
 }
 
@@ -149,6 +163,7 @@ fn config() -> ConsumerGroupConfig {
         session_timeout: Duration::from_secs(45),
         heartbeat_interval: Duration::from_secs(5),
         size_max: 1000,
+        cost_max: 100_000,
         assignors: vec![Assignor::Uniform, Assignor::Range],
     }
 }
@@ -217,6 +232,7 @@ impl ScenarioRunner {
                     all.split(',').filter(|one| !one.is_empty()).map(Rc::from).collect()
                 });
                 let timeout = arg("timeout").map(seconds);
+                let regex = arg("regex").filter(|regex| !regex.is_empty());
                 let heartbeat = ConsumerHeartbeat {
                     member_id: Rc::from(name),
                     epoch,
@@ -227,6 +243,7 @@ impl ScenarioRunner {
                     rebalance_timeout: timeout.or(joins.then_some(Duration::from_secs(60))),
                     topic_names,
                     topic_regex: text("regex"),
+                    regex_matches: regex.and_then(|regex| self.topics.resolve(regex)),
                     assignor: text("assignor"),
                     owned: arg("owns").or(joins.then_some("")).map(TestTopics::read),
                     session_timeout: self.config.session_timeout,
@@ -235,7 +252,12 @@ impl ScenarioRunner {
                 self.next_waiter += 1;
                 let waiter = self.next_waiter;
                 self.waiters.insert(waiter, name.to_owned());
-                self.group.heartbeat(now, waiter, heartbeat, &self.topics, &mut actions);
+                self.topics.refresh(&mut self.group, now, name);
+                if regex.is_some() && heartbeat.regex_matches.is_none() {
+                    self.emit(&format!("{name}: InvalidRegularExpression"));
+                } else {
+                    self.group.heartbeat(now, waiter, heartbeat, &self.topics, &mut actions);
+                }
             }
             "join" => {
                 let names: Vec<Rc<str>> =

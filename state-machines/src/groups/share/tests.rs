@@ -19,8 +19,6 @@ impl TopicCatalog for TestTopics {
         let (name, _) = self.0.get(usize::from(id.get()[0]) - 1)?;
         (!name.is_empty()).then(|| Rc::from(*name))
     }
-
-    fn for_each_name(&self, _visit: &mut dyn FnMut(&Rc<str>)) {}
 }
 
 const SESSION: Duration = Duration::from_secs(45);
@@ -62,6 +60,7 @@ impl ScenarioRunner {
             session_timeout: SESSION,
             heartbeat_interval: Duration::from_secs(5),
             size_max: 3,
+            cost_max: 10,
         };
         let mut out = Vec::new();
         self.group.heartbeat(self.now, 7, heartbeat, &self.topics, &mut out);
@@ -87,9 +86,9 @@ fn every_partition_and_every_member_is_assigned() {
         (2, 3, vec![2, 1]),
         (2, 0, vec![0, 0]),
     ] {
-        let topics = TestTopics(vec![("t", partitions)]);
-        let names = [Rc::from("t")];
-        let assignments = assign::assign(&vec![names.as_slice(); members], &topics);
+        let all: Vec<_> = partitions_of(TopicId::new([1; 16]), 0..partitions).collect();
+        let mut assignments = vec![Partitions::new(); members];
+        assign::distribute(&all, &Vec::from_iter(0..members), &mut assignments);
         let sizes: Vec<usize> = assignments.iter().map(Partitions::len).collect();
         assert_eq!(sizes, expected, "{members} members, {partitions} partitions");
         let all: Partitions = assignments.into_iter().flatten().collect();
@@ -228,4 +227,13 @@ fn a_renamed_topic_gets_its_added_partitions_and_outlives_the_reuse_of_its_name(
     runner.group.end_initializing(&added);
     assert_eq!(runner.heartbeat("a", 1, None), "2 2/0");
     assert_eq!(runner.group.partitions().len(), 3);
+}
+
+#[test]
+fn subscription_over_the_cost_limit_is_rejected() {
+    let names = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
+    let mut runner = ScenarioRunner::new(vec![("a", 1)]);
+    assert_eq!(runner.heartbeat("one", 0, Some(&names)), "1 1/0");
+    assert_eq!(runner.heartbeat("two", 0, Some(&names[1..])), "GroupMaxSizeReached");
+    assert_eq!(runner.heartbeat("two", 0, Some(&names)), "2 1/0");
 }

@@ -5,6 +5,7 @@
 //! goes to a process that already has its state, if there is one.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::tasks::{Task, Tasks};
@@ -26,136 +27,173 @@ pub(super) fn assign(
     subtopologies: &BTreeMap<Arc<str>, ConfiguredSubtopology>,
     standby_replicas: usize,
 ) -> Vec<Tasks> {
-    let mut builder = AssignmentBuilder::new(members);
     if members.is_empty() {
-        return builder.assignments;
+        return Vec::new();
     }
-    let of = |has_state: bool| -> Vec<Task> {
+    let of = |has_state: bool| {
         let subtopologies =
-            subtopologies.iter().filter(|(_, subtopology)| subtopology.has_state == has_state);
+            subtopologies.iter().filter(move |(_, subtopology)| subtopology.has_state == has_state);
         subtopologies
             .flat_map(|(id, subtopology)| (0..subtopology.tasks).map(|at| (Arc::clone(id), at)))
-            .collect()
     };
     // Assign stateful tasks first, so that they are also balanced on their own.
-    let stateful = of(true);
-    builder.assign_active(&stateful);
-    builder.assign_active(&of(false));
+    let mut tasks: Vec<Task> = of(true).collect();
+    let stateful = tasks.len();
+    tasks.extend(of(false));
+    let mut builder = AssignmentBuilder::new(members, &tasks);
+    builder.assign_active(0..stateful);
+    builder.assign_active(stateful..tasks.len());
     for _copy in 0..standby_replicas {
-        builder.assign_standby(&stateful);
+        builder.assign_standby(0..stateful);
     }
-    builder.assignments
+    let set = |held: &[usize]| held.iter().map(|task| tasks[*task].clone()).collect();
+    let roles = builder.members.iter();
+    roles.map(|it| Tasks::of([set(&it.active), set(&it.standby), BTreeSet::new()])).collect()
 }
 
-struct AssignmentBuilder<'a> {
-    members: &'a [Candidate<'a>],
-    assignments: Vec<Tasks>,
-    /// The previous (`had`) and the newly assigned (`has`) tasks of each process.
-    had: BTreeMap<&'a str, BTreeSet<&'a Task>>,
-    has: BTreeMap<&'a str, BTreeSet<Task>>,
+/// A member's number of tasks and its position. The order is that in which members receive tasks.
+type Load = (usize, usize);
+
+/// The assignment in progress. Members, processes and tasks are identified by their positions.
+struct AssignmentBuilder {
+    members: Vec<MemberTasks>,
+    tasks: Vec<Placement>,
+    /// The members of each process.
+    processes: Vec<BTreeSet<Load>>,
+    /// The least loaded member of each process.
+    least_loaded: BTreeSet<Load>,
 }
 
-impl<'a> AssignmentBuilder<'a> {
-    fn new(members: &'a [Candidate<'a>]) -> Self {
-        let mut had: BTreeMap<&str, BTreeSet<&Task>> = BTreeMap::new();
-        for member in members {
-            let tasks = member.previous.roles().into_iter().flatten();
-            had.entry(member.process).or_default().extend(tasks);
+struct MemberTasks {
+    process: usize,
+    active: Vec<usize>,
+    standby: Vec<usize>,
+}
+
+impl MemberTasks {
+    fn load(&self) -> usize {
+        self.active.len() + self.standby.len()
+    }
+}
+
+#[derive(Clone, Default)]
+struct Placement {
+    /// The member on which the task was active.
+    owner: Option<usize>,
+    /// The processes that had the task, and so have its state.
+    had: Vec<usize>,
+    /// The processes that have been assigned the task.
+    has: Vec<usize>,
+}
+
+impl AssignmentBuilder {
+    fn new(candidates: &[Candidate<'_>], tasks: &[Task]) -> Self {
+        let firsts = tasks.iter().enumerate().filter(|(_, (_, index))| *index == 0);
+        let firsts: BTreeMap<&str, usize> = firsts.map(|(at, (id, _))| (&**id, at)).collect();
+        let position = |task: &Task| {
+            let at = firsts.get(&*task.0)? + usize::try_from(task.1).ok()?;
+            // An index past the end of its subtopology finds a task with a lower index.
+            (tasks.get(at)?.1 == task.1).then_some(at)
+        };
+        let mut this = Self {
+            members: Vec::new(),
+            tasks: vec![Placement::default(); tasks.len()],
+            processes: Vec::new(),
+            least_loaded: BTreeSet::new(),
+        };
+        let mut processes = BTreeMap::new();
+        for (member, candidate) in candidates.iter().enumerate() {
+            let process = *processes.entry(candidate.process).or_insert_with(|| {
+                this.least_loaded.insert((0, member));
+                this.processes.push(BTreeSet::new());
+                this.processes.len() - 1
+            });
+            this.processes[process].insert((0, member));
+            this.members.push(MemberTasks { process, active: Vec::new(), standby: Vec::new() });
+            let Tasks { active, standby, warmup } = candidate.previous;
+            for task in active.iter().filter_map(position) {
+                this.tasks[task].owner = Some(member);
+                this.tasks[task].had.push(process);
+            }
+            for task in standby.iter().chain(warmup).filter_map(position) {
+                this.tasks[task].had.push(process);
+            }
         }
-        let assignments = vec![Tasks::default(); members.len()];
-        Self { members, assignments, had, has: BTreeMap::new() }
+        this
     }
 
-    fn load(&self, member: usize) -> usize {
-        self.assignments[member].active.len() + self.assignments[member].standby.len()
-    }
-
-    /// Whether the member's process already has the task's state.
-    fn had(&self, member: usize, task: &Task) -> bool {
-        self.had.get(self.members[member].process).is_some_and(|had| had.contains(task))
-    }
-
-    /// Assigns each task to one member as an active task.
-    fn assign_active(&mut self, tasks: &[Task]) {
-        let assigned: usize =
-            self.assignments.iter().map(|assignment| assignment.active.len()).sum();
-        let all = assigned + tasks.len();
-        let (quota, more) = (all / self.assignments.len(), all % self.assignments.len());
+    /// Assigns each task to one member as an active task. No standbys may be assigned yet.
+    fn assign_active(&mut self, tasks: Range<usize>) {
+        let all = self.members.iter().map(MemberTasks::load).sum::<usize>() + tasks.len();
+        let (quota, more) = (all / self.members.len(), all % self.members.len());
         // `more` is the number of members that may get one task above the quota.
-        let with_more =
-            self.assignments.iter().filter(|assignment| assignment.active.len() > quota).count();
+        let with_more = self.members.iter().filter(|member| member.load() > quota).count();
         let mut more = more.saturating_sub(with_more);
-        let owners: BTreeMap<&Task, usize> = self
-            .members
-            .iter()
-            .enumerate()
-            .flat_map(|(at, member)| member.previous.active.iter().map(move |task| (task, at)))
-            .collect();
-        let mut unassigned: Vec<&Task> = Vec::new();
-        let mut keep = |builder: &mut Self, task: &Task, member: Option<usize>| {
+        let mut keep = |builder: &mut Self, task: usize, member: Option<usize>| {
             let Some(member) = member else { return false };
-            let count = builder.assignments[member].active.len();
+            let count = builder.members[member].load();
             if count > quota || count == quota && more == 0 {
                 return false;
             }
             more -= usize::from(count == quota);
-            builder.put(member, task, |assignment| &mut assignment.active);
+            builder.put(member, task, |member| &mut member.active);
             true
         };
-        for task in tasks {
-            if !keep(self, task, owners.get(task).copied()) {
-                unassigned.push(task);
-            }
-        }
-        unassigned.retain(|task| {
-            let with_state = (0..self.assignments.len()).filter(|member| self.had(*member, task));
-            let with_state = with_state.min_by_key(|member| self.assignments[*member].active.len());
+        let mut unassigned: Vec<usize> = tasks.collect();
+        unassigned.retain(|&task| {
+            let owner = self.tasks[task].owner;
+            !keep(self, task, owner)
+        });
+        unassigned.retain(|&task| {
+            let with_state = self.least_with_state(task).map(|(_, member)| member);
             !keep(self, task, with_state)
         });
         for task in unassigned {
-            let least =
-                (0..self.assignments.len()).min_by_key(|it| self.assignments[*it].active.len());
-            self.put(least.unwrap_or(0), task, |assignment| &mut assignment.active);
+            self.put(self.least(task).unwrap_or(0), task, |member| &mut member.active);
         }
     }
 
     /// Adds one standby for each task, on a process that does not have the task yet, if there is
     /// one.
-    fn assign_standby(&mut self, tasks: &[Task]) {
-        let assigned: usize = (0..self.assignments.len()).map(|member| self.load(member)).sum();
-        let most = (assigned + tasks.len()).div_ceil(self.assignments.len());
+    fn assign_standby(&mut self, tasks: Range<usize>) {
+        let assigned: usize = self.members.iter().map(MemberTasks::load).sum();
+        let most = (assigned + tasks.len()).div_ceil(self.members.len());
         let mut unassigned = Vec::new();
         for task in tasks {
-            let with_state =
-                self.without(task).filter(|it| self.had(*it, task) && self.load(*it) < most);
-            match with_state.min_by_key(|member| self.load(*member)) {
-                Some(member) => self.put(member, task, |assignment| &mut assignment.standby),
+            match self.least_with_state(task).filter(|(load, _)| *load < most) {
+                Some((_, member)) => self.put(member, task, |member| &mut member.standby),
                 None => unassigned.push(task),
             }
         }
         for task in unassigned {
-            let least = self.without(task).min_by_key(|member| self.load(*member));
-            if let Some(member) = least {
-                self.put(member, task, |assignment| &mut assignment.standby);
+            if let Some(member) = self.least(task) {
+                self.put(member, task, |member| &mut member.standby);
             }
         }
     }
 
-    /// Returns the members whose process has not been assigned `task`.
-    fn without(&self, task: &Task) -> impl Iterator<Item = usize> {
-        let has = |member: &usize| {
-            self.has.get(self.members[*member].process).is_some_and(|has| has.contains(task))
-        };
-        (0..self.members.len()).filter(move |member| !has(member))
+    /// Returns the least loaded member whose process has not been assigned `task`.
+    fn least(&self, task: usize) -> Option<usize> {
+        let mut members = self.least_loaded.iter().map(|(_, member)| *member);
+        members.find(|member| !self.tasks[task].has.contains(&self.members[*member].process))
     }
 
-    fn put(
-        &mut self,
-        member: usize,
-        task: &Task,
-        role: impl Fn(&mut Tasks) -> &mut BTreeSet<Task>,
-    ) {
-        role(&mut self.assignments[member]).insert(task.clone());
-        self.has.entry(self.members[member].process).or_default().insert(task.clone());
+    /// Like [`Self::least`], among the processes that have the task's state.
+    fn least_with_state(&self, task: usize) -> Option<Load> {
+        let Placement { had, has, .. } = &self.tasks[task];
+        let processes = had.iter().filter(|process| !has.contains(process));
+        processes.filter_map(|process| self.processes[*process].first().copied()).min()
+    }
+
+    fn put(&mut self, member: usize, task: usize, role: fn(&mut MemberTasks) -> &mut Vec<usize>) {
+        let (process, load) = (self.members[member].process, self.members[member].load());
+        role(&mut self.members[member]).push(task);
+        self.tasks[task].has.push(process);
+        let members = &mut self.processes[process];
+        members.remove(&(load, member));
+        members.insert((load + 1, member));
+        if self.least_loaded.remove(&(load, member)) {
+            self.least_loaded.extend(members.first());
+        }
     }
 }

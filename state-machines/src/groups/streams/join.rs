@@ -76,7 +76,7 @@ impl StreamsGroup {
     fn join_or_renew(
         &mut self,
         now: Now,
-        heartbeat: StreamsHeartbeat,
+        mut heartbeat: StreamsHeartbeat,
         config: StreamsGroupConfig,
         topics: &dyn TopicCatalog,
     ) -> Result<StreamsHeartbeatResult, GroupError> {
@@ -97,7 +97,7 @@ impl StreamsGroup {
         }
         let (joins, request_epoch, known_endpoints) =
             (heartbeat.is_join(), heartbeat.epoch, heartbeat.endpoints_epoch);
-        let owned = heartbeat.owned.clone();
+        let owned = heartbeat.owned.take();
         let mut changed = self.update(&id, heartbeat) || is_new;
         changed |= self.refresh_metadata_hash(topics);
         changed |= std::mem::replace(&mut self.standby_replicas, config.standby_replicas)

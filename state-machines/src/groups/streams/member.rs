@@ -73,17 +73,6 @@ impl Member {
         epoch < self.epoch && self.assignment_epochs.get(task).is_some_and(|since| *since <= epoch)
     }
 
-    /// Whether this member prevents `task` from being assigned to another member of `process`. A
-    /// task can be active (`as_active`) on only one member, and a process can hold a task in only
-    /// one role.
-    pub(super) fn blocks(&self, task: &Task, as_active: bool, process: &str) -> bool {
-        let same_process = self.profile.process_id == process;
-        let has = |tasks: &Tasks| {
-            as_active && tasks.active.contains(task) || same_process && tasks.contains(task)
-        };
-        has(&self.assigned) || has(&self.revoking)
-    }
-
     pub(super) fn set_epoch(&mut self, epoch: i32) {
         self.previous_epoch = std::mem::replace(&mut self.epoch, epoch);
     }

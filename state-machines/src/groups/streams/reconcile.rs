@@ -82,14 +82,26 @@ impl StreamsGroup {
         assignment_changed
     }
 
-    /// Returns the tasks in `wanted` that no other member blocks.
+    /// Returns the tasks in `wanted` that no other member blocks. A task can be active on only one
+    /// member, and a process can hold a task in only one role.
     fn free(&self, id: &str, wanted: &Tasks) -> Tasks {
         let process = self.members.get(id).map_or("", |member| &member.profile.process_id);
-        let others = || self.members.iter().filter(|(other, _)| ***other != *id);
+        let mut blocked: BTreeSet<&Task> = BTreeSet::new();
+        let mut held_by_process: BTreeSet<&Task> = BTreeSet::new();
+        for (_, other) in self.members.iter().filter(|(other, _)| ***other != *id) {
+            for held in [&other.assigned, &other.revoking] {
+                blocked.extend(common(&wanted.active, &held.active));
+                if other.profile.process_id == process {
+                    for role in wanted.roles() {
+                        held_by_process.extend(held.roles().iter().flat_map(|it| common(role, it)));
+                    }
+                }
+            }
+        }
         let free = |tasks: &TaskSet, as_active: bool| -> TaskSet {
-            let is_free =
-                |task: &&Task| others().all(|(_, other)| !other.blocks(task, as_active, process));
-            tasks.iter().filter(is_free).cloned().collect::<BTreeSet<_>>()
+            let is_blocked =
+                |task| held_by_process.contains(task) || as_active && blocked.contains(task);
+            tasks.iter().filter(|task| !is_blocked(*task)).cloned().collect()
         };
         let [active, standby, warmup] = wanted.roles();
         Tasks::of([free(active, true), free(standby, false), free(warmup, false)])
@@ -106,4 +118,10 @@ impl StreamsGroup {
         }
         member.revocation_deadline
     }
+}
+
+/// Iterates over the tasks that are in both sets, with one lookup for each task of the smaller set.
+fn common<'a>(one: &'a TaskSet, other: &'a TaskSet) -> impl Iterator<Item = &'a Task> {
+    let (smaller, larger) = if one.len() < other.len() { (one, other) } else { (other, one) };
+    smaller.iter().filter(move |task| larger.contains(*task))
 }

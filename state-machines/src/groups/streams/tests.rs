@@ -57,8 +57,6 @@ impl TopicCatalog for TestTopics {
     fn name(&self, _id: TopicId) -> Option<Rc<str>> {
         None
     }
-
-    fn for_each_name(&self, _visit: &mut dyn FnMut(&Rc<str>)) {}
 }
 
 fn topic(name: &str) -> StreamsTopic<'_> {

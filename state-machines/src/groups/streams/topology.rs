@@ -19,6 +19,8 @@ use super::{Status, StatusCode};
 const BYTES_MAX: usize = 512 * 1024;
 /// Maximum number of tasks. An assignment of all tasks to one member must also fit in one record.
 const TASKS_MAX: i64 = 30_000;
+/// Maximum number of topics in all copartition groups. Each is looked up for every layout.
+const COPARTITIONED_MAX: usize = 30_000;
 /// Maximum sum, over all subtopologies, of the task count times the number of source topics.
 const SOURCE_PARTITIONS_MAX: i64 = 1_000_000;
 
@@ -45,6 +47,7 @@ impl Topology {
     /// # Errors
     /// `StreamsInvalidTopology` if the topology is inconsistent or too large.
     pub fn new(mut spec: StreamsTopology<'_>) -> Result<Self, GroupError> {
+        check_size(&spec)?;
         check(&spec)?;
         // Sort, so that equal topologies have equal encodings.
         spec.subtopologies.sort_by_key(|subtopology| subtopology.subtopology_id);
@@ -86,6 +89,10 @@ impl Topology {
         StreamsTopology::read(&self.bytes).unwrap_or_default()
     }
 
+    pub(super) fn source_topics(&self) -> impl Iterator<Item = &str> {
+        self.readers.keys().map(AsRef::as_ref)
+    }
+
     /// Returns the ID of the subtopology that reads `topic`.
     pub(super) fn subtopology_of(&self, topic: &str) -> Option<&Arc<str>> {
         self.readers.get(topic)
@@ -94,6 +101,20 @@ impl Topology {
 
 const fn invalid(message: &'static str) -> GroupError {
     GroupError { code: ErrorCode::StreamsInvalidTopology, message }
+}
+
+/// Rejects a topology that is clearly too large, before anything sorts or indexes it.
+fn check_size(spec: &StreamsTopology<'_>) -> Result<(), GroupError> {
+    let groups = spec.subtopologies.iter().flat_map(|it| &it.copartition_groups);
+    let copartitioned =
+        groups.map(|it| it.source_topics.len() + it.repartition_source_topics.len());
+    let names = spec.subtopologies.iter().flat_map(|it| it.topics().chain([it.subtopology_id]));
+    if copartitioned.sum::<usize>() > COPARTITIONED_MAX
+        || names.map(str::len).sum::<usize>() > BYTES_MAX
+    {
+        return Err(invalid("The topology is too large."));
+    }
+    Ok(())
 }
 
 /// Performs the validation that needs no topic metadata.

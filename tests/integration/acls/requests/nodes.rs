@@ -7,6 +7,7 @@ use protocol::kafka::remove_raft_voter::{RemoveRaftVoterRequest, RemoveRaftVoter
 use protocol::kafka::restore_tiered_topic::{
     RestoreTieredTopicRequest, RestoreTieredTopicResponse,
 };
+use protocol::kafka::rotate_cluster_key::{RotateClusterKeyRequest, RotateClusterKeyResponse};
 use protocol::kafka::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use protocol::kafka::unregister_controller::{
     UnregisterControllerRequest, UnregisterControllerResponse,
@@ -25,6 +26,10 @@ pub(super) fn code(client: &mut Client, api: Api) -> ErrorCode {
         Api::UnregisterBroker => {
             let request = UnregisterBrokerRequest { broker_id: 999 };
             call(client, 0, &request).read::<UnregisterBrokerResponse<'_>>().error_code
+        }
+        Api::RotateClusterKey => {
+            let request = RotateClusterKeyRequest { validate_only: false };
+            call(client, 0, &request).read::<RotateClusterKeyResponse<'_>>().error_code
         }
         Api::UnregisterController => {
             let request = UnregisterControllerRequest { controller_id: 999 };

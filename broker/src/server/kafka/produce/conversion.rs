@@ -80,8 +80,8 @@ fn find_topic(
     }
     let image = shard.view.image();
     let topic = image.topic_by_name(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    let config = settings::log_config(&settings::topic_config(shard, &image, topic));
-    Ok((Rc::clone(topic), config.max_message_bytes))
+    let config = settings::topic_config(shard, &image, topic);
+    Ok((Rc::clone(topic), settings::batch_bytes_max(&config)))
 }
 
 fn check_leader(shard: &Shard, topic: &Topic, index: i32) -> Result<(), ErrorCode> {
@@ -102,13 +102,7 @@ async fn convert(
     let mut budget = *budget_bytes;
     let mut work = move || (legacy::convert_within(&message_set, bytes_max, &mut budget), budget);
     let result: Result<_, MessageSetError>;
-    (result, *budget_bytes) = if is_cheap {
-        work()
-    } else {
-        let _permit = shard.network.conversions.acquire(1).await;
-        let failed = |error| ProduceError::new(ErrorCode::UnknownServerError, format!("{error}"));
-        shard.world.blocking(work).await.map_err(failed)?
-    };
+    (result, *budget_bytes) = if is_cheap { work() } else { shard.world.compute(work).await? };
     shard.metrics.add(Count::ProduceConversions, result.is_ok().into());
     result.map_err(|error| ProduceError::new(error.code(), error.to_string()))
 }

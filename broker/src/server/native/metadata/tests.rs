@@ -36,7 +36,10 @@ fn image(topics: &[(String, i32)]) -> Image {
 fn pages(image: &Image, with_partitions: bool) -> Vec<Vec<String>> {
     let (mut pages, mut after) = (Vec::new(), "");
     loop {
-        let (listed, next) = page(image, &Authorizer::allow_all(), after, with_partitions);
+        let list = |world: World| async move {
+            page(&world, image, &Authorizer::allow_all(), after, with_partitions).await
+        };
+        let (listed, next) = runtime::sim::Sim::new(1).run(list).unwrap();
         let names = listed.iter().map(|it| match it {
             Listed::Known(topic) => topic.name.to_string(),
             Listed::Missing(code, _) => panic!("{code}"),

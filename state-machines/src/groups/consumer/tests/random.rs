@@ -214,6 +214,11 @@ impl Simulation {
             rebalance_timeout: all.then_some(Duration::from_secs(30)),
             topic_names: all.then(|| client.names.clone()),
             topic_regex: client.topic_regex.clone().filter(|_| all),
+            regex_matches: client
+                .topic_regex
+                .as_deref()
+                .filter(|it| all && !it.is_empty())
+                .and_then(|it| self.topics.resolve(it)),
             assignor: None,
             owned: sends_owned.then(|| client.consuming.clone()),
             session_timeout: self.config.session_timeout,
@@ -225,7 +230,9 @@ impl Simulation {
         }
         self.pending.insert(waiter, client_index);
         let mut out = Vec::new();
+        let member_id = Rc::clone(&heartbeat.member_id);
         self.group.heartbeat(now, waiter, heartbeat, &self.topics, &mut out);
+        self.topics.refresh(&mut self.group, now, &member_id);
         self.handle_actions(out, may_lose);
     }
 
@@ -377,6 +384,7 @@ impl Simulation {
             rebalance_timeout: None,
             topic_names: None,
             topic_regex: None,
+            regex_matches: None,
             assignor: None,
             owned: None,
             session_timeout: self.config.session_timeout,

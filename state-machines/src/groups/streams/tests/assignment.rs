@@ -88,3 +88,12 @@ fn standbys_are_on_other_processes_and_take_over() {
     assert_eq!(spread(&left, |it| it.active.len()), (2, 2), "{first:?} {left:?}");
     assert_eq!(moved(&first[..3], &left), 0, "{first:?} {left:?}");
 }
+
+#[test]
+fn largest_topology_is_balanced_over_the_largest_group() {
+    let names: Vec<String> = (0..10_000).map(|at| format!("p{}", at / 4)).collect();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let assignments = run_assignor(&names, &[], &parts(30_000, 0), 2);
+    assert_eq!(spread(&assignments, |it| it.active.len()), (3, 3));
+    assert_eq!(assignments.iter().map(|it| it.standby.len()).sum::<usize>(), 60_000);
+}

@@ -174,10 +174,6 @@ impl TopicCatalog for CountingTopics {
     fn name(&self, id: TopicId) -> Option<Rc<str>> {
         self.world.name(id)
     }
-
-    fn for_each_name(&self, visit: &mut dyn FnMut(&Rc<str>)) {
-        self.world.for_each_name(visit);
-    }
 }
 
 #[test]
