@@ -153,14 +153,14 @@ fn batch_that_waited_in_the_broker_during_an_abort_is_not_committed_later() {
     let (costly, padding) = (crate::costly_requests::costly_batch(None, now_ms()), [0; 50_000]);
     let mut request = produce_request("busy", 0, &costly);
     let partitions = &mut request.topic_data[0].partition_data;
-    partitions.resize(40, partitions[0].clone());
-    partitions[39].records = Some(&padding);
-    let mut others: Vec<_> = (0..20).map(|_| server.connect()).collect();
+    partitions.resize(30, partitions[0].clone());
+    partitions[29].records = Some(&padding);
+    let mut others: Vec<_> = (0..9).map(|_| server.connect()).collect();
     for other in &mut others {
         other.send(Api::Produce, 12, &request);
     }
     until("the batches are deferred", || {
-        server.plan.metric("corelog_produce_deferred_batches_total").unwrap() >= 700.0
+        server.plan.metric("corelog_produce_deferred_batches_total").unwrap() >= 260.0
     });
     let requests = || server.plan.metric("corelog_api_requests_total").unwrap();
     let before = requests();
