@@ -228,6 +228,7 @@ impl Partition {
 
     /// Rejects a batch that may have overtaken another when its producer is unknown to the log,
     /// which therefore cannot detect the gap.
+    #[inline(always)]
     fn check_unknown_producer(
         &self,
         shard: &Shard,
@@ -276,6 +277,7 @@ impl Partition {
     ///
     /// # Errors
     /// The batch is rejected, or `budget` does not cover its validation and nothing has changed.
+    #[inline(always)]
     pub(crate) fn append(
         &self,
         shard: &Shard,
@@ -291,12 +293,13 @@ impl Partition {
     }
 
     /// What the topic currently requires of a batch.
+    #[inline(always)]
     pub(crate) fn batch_rules(&self, shard: &Shard) -> BatchRules {
         BatchRules::of(shard, &self.config.borrow(), self.is_internal)
     }
 
     /// Checks whether the partition accepts the request now, without parsing its records.
-    #[inline]
+    #[inline(always)]
     pub(super) fn admit(
         &self,
         shard: &Shard,
@@ -333,7 +336,7 @@ impl Partition {
 
     /// Checks the batch's producer and appends the batch to the log, which assigns its offsets.
     /// The caller must not wait between [`Self::admit`] and this call.
-    #[inline]
+    #[inline(always)]
     pub(super) fn append_valid(
         &self,
         shard: &Shard,

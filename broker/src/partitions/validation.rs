@@ -35,6 +35,7 @@ pub(crate) struct BatchRules {
 }
 
 impl BatchRules {
+    #[inline(always)]
     pub(crate) fn of(shard: &ShardCore, config: &TopicConfig, is_internal: bool) -> Self {
         let limits_age = config.timestamp_type == TimestampType::CreateTime
             && config.timestamp_before_max_ms < i64::MAX.unsigned_abs();
@@ -89,7 +90,7 @@ pub(crate) fn validate_owned(
 ///
 /// # Errors
 /// The batch is invalid, or needs more work than `budget` allows.
-#[inline]
+#[inline(always)]
 pub(crate) fn validate<'a>(
     records: &'a [u8],
     rules: &BatchRules,
@@ -150,7 +151,7 @@ pub(crate) fn validate<'a>(
 
 /// The checks that do not read the records. As in Kafka, the size limit applies both here and to
 /// the recompressed batch.
-#[inline]
+#[inline(always)]
 fn only_batch(records: &[u8], bytes_max: usize) -> Result<RawBatch<'_>, ProduceError> {
     if records.is_empty() {
         return Err(ProduceError::new(ErrorCode::InvalidRecord, "there is no record batch"));

@@ -255,7 +255,7 @@ fn append(
     };
     let acks = Acks::from_wire(body.acks);
     let request_error = acks.is_none().then_some(ErrorCode::InvalidRequiredAcks);
-    let mut produce = PendingProduce::new(&shard, acks.unwrap_or(Acks::Leader), author);
+    let mut produce = Box::new(PendingProduce::new(&shard, acks.unwrap_or(Acks::Leader), author));
     produce.set_timeout(body.timeout_ms);
     let mut topics = Vec::with_capacity(body.topic_count);
     for topic in body.topics() {
@@ -273,13 +273,10 @@ fn append(
     let throttle_time_ms =
         request.throttle_time_ms(|client_quotas, now| client_quotas.produced(now, frame_bytes));
     if acks == Some(Acks::None) {
-        return RequestOutcome::Unacknowledged(Box::new(produce));
+        return RequestOutcome::Unacknowledged(produce);
     }
     let reply = Reply { topics, throttle_time_ms, request: request.without_body() };
-    RequestOutcome::Respond(PendingResponse::Append {
-        produce: Box::new(produce),
-        reply: Box::new(reply),
-    })
+    RequestOutcome::Respond(PendingResponse::Append { produce, reply: Box::new(reply) })
 }
 
 fn append_topic(
@@ -301,6 +298,7 @@ fn append_topic(
         true => request_error,
     };
 
+    produce.reserve(topic.partition_count);
     let mut indexes = Vec::with_capacity(topic.partition_count);
     for partition in topic.partitions() {
         indexes.push(partition.index);
