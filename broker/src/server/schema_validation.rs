@@ -7,8 +7,11 @@
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::poll_fn;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::task::Context;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -84,16 +87,20 @@ pub(crate) async fn validate<'a>(
             return;
         }
         if refreshed.is_some() || refresh::keep_recent(shard) {
-            let mut is_complete = true;
+            let mut has_waited = false;
             for batch in &batches {
                 let topic = batch.partition.topic;
                 if checked.get(&batch.slot).is_none_or(|(it, _)| *it != topic) {
-                    is_complete = false;
-                    checked
-                        .insert(batch.slot, (topic, check(shard, frame, batch, &mut budget).await));
+                    let mut checking = pin!(check(shard, frame, batch, &mut budget));
+                    let poll_check = |context: &mut Context<'_>| {
+                        let polled = checking.as_mut().poll(context);
+                        has_waited |= polled.is_pending();
+                        polled
+                    };
+                    checked.insert(batch.slot, (topic, poll_fn(poll_check).await));
                 }
             }
-            if !is_complete {
+            if has_waited {
                 continue;
             }
             let failure = |it: ProducedBatch<'a>| Some((checked.remove(&it.slot)?.1?, it));
