@@ -27,8 +27,14 @@ for (const user of ["outsider", "reader", "observer", "spare"])
 await asAdmin("POST", "/acls", acl("reader", "read", "topic", "secret"));
 await asAdmin("POST", "/acls", acl("observer", "describe", "cluster", "kafka-cluster"));
 for (const name of ["secret", "spare"]) await asAdmin("POST", "/topics", { name, partitions: 1 });
+// A dead letter that is its own original, so that only the permission to write decides a redrive.
+const DEAD_LETTER_HEADERS = [
+  { key: "__dlq.errors.topic", value: "secret" },
+  { key: "__dlq.errors.partition", value: "0" },
+  { key: "__dlq.errors.offset", value: "0" },
+];
 await asAdmin("POST", "/topics/secret/records", {
-  records: [{ value: "classified", headers: [{ key: "__dlq.errors.topic", value: "spare" }] }],
+  records: [{ value: "classified", headers: DEAD_LETTER_HEADERS }],
 });
 await asAdmin("POST", "/subjects/secret-value/versions", SCHEMA);
 
