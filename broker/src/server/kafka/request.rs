@@ -21,7 +21,7 @@ use crate::server::client_quotas::ClientQuotas;
 use crate::shard::Shard;
 use crate::shard::metrics::apis::AnyApi;
 
-/// One pass over a smaller request takes a few milliseconds at most.
+/// Requests above this size yield while they are handled. Smaller ones take a few milliseconds.
 const LARGE_BYTES: usize = 16 << 10;
 
 /// A Kafka request: its sender, header fields and bytes.
