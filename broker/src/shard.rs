@@ -215,6 +215,9 @@ pub(crate) struct DataLoss {
     /// Logs that may be missing their last records or still contain truncated ones. Other affected
     /// logs track their own loss.
     pub(crate) doubtful: BTreeSet<TopicPartition>,
+    /// Logs that lost batches. Even if those are below the log start offset by now, the producer
+    /// and transaction state lacks them.
+    pub(crate) with_gaps: BTreeSet<TopicPartition>,
 }
 
 impl DataLoss {
@@ -228,6 +231,7 @@ impl DataLoss {
         self.is_any |= !report.lost.is_empty() || report.lost_groups.is_some();
         if report.lost_groups.is_some() {
             self.doubtful.extend(logs);
+            self.with_gaps.extend(report.lost.iter().map(|it| it.partition));
         }
     }
 }

@@ -364,7 +364,7 @@ impl CompactionPass<'_> {
             while at < segment.end {
                 let regions = scan::read(self.log, segment, at, &self.pace).await?;
                 count(&self.store.counters.compact_in_bytes, regions.block.len() as u64);
-                for placed in scan::batches(&regions) {
+                for placed in regions.batches() {
                     if placed.next_offset() <= at {
                         continue;
                     }
@@ -450,7 +450,7 @@ impl CompactionPass<'_> {
         while at < segment.end {
             let regions = scan::read(self.log, segment, at, &self.pace).await?;
             count(&self.store.counters.compact_in_bytes, regions.block.len() as u64);
-            for placed in scan::batches(&regions) {
+            for placed in regions.batches() {
                 let next = placed.next_offset();
                 if next <= at {
                     continue;

@@ -305,6 +305,8 @@ async fn shard_main(context: ShardContext, shared: &Shared) -> Result<(), String
         .map_err(|error| error.to_string())?;
     let mut loss = shared.loss.clone();
     loss.add(&report, store.logs().iter().map(Log::partition));
+    let with_gaps = loss.with_gaps.iter().filter_map(|id| store.log(*id));
+    with_gaps.filter(|log| log.lost_ranges().is_empty()).for_each(|log| log.mark_incomplete());
     let shard = Shard::new(ShardParts {
         loss,
         id: context.shard,

@@ -75,7 +75,8 @@ pub(crate) fn assess(
         backlog.dirty_bytes += u64::from(segment.length);
         backlog.until = segment.end;
     }
-    let damaged = state.quarantined.iter().any(|lost| lost.start < backlog.until);
+    let mut losses = state.quarantined.iter();
+    let damaged = losses.any(|lost| lost.start < backlog.until && lost.end > state.log_start);
     (backlog.until > from && !damaged).then_some(backlog)
 }
 

@@ -9,10 +9,10 @@ use protocol::batch::{CheckedBatch, Compression};
 use runtime::Nanos;
 
 use crate::compact::CompactionError;
+use crate::error::ReadError;
 use crate::log::Log;
 use crate::log::disk::Regions;
 use crate::log::state::SegmentState;
-use crate::segment::walk::BatchIter;
 use crate::store::StoreInner;
 
 /// Read size while clients are appending. It bounds how long their writes wait behind a read.
@@ -34,25 +34,26 @@ const PAUSE_MAX: Duration = Duration::from_millis(50);
 const THROTTLE_SLEEP_MIN: Duration = Duration::from_millis(10);
 const THROTTLE_SLEEP_MAX: Duration = Duration::from_secs(1);
 
-/// Reads and verifies index regions of a segment, starting at offset `from`.
+/// Reads and verifies index regions of a segment, starting at offset `from`. Skips corrupt regions
+/// below the log start offset.
 pub(crate) async fn read(
     log: &Log,
     segment: &SegmentState,
-    from: i64,
+    mut from: i64,
     pace: &Throttle,
 ) -> Result<Rc<Regions>, CompactionError> {
-    if log.is_being_deleted() {
-        return Err(CompactionError::Changed);
+    // A segment that ends in such a region is about to be deleted.
+    while from < segment.end && !log.is_being_deleted() {
+        match log.verified_regions(segment.name(), from, pace.read_bytes).await {
+            Err(ReadError::Lost(lost))
+                if (from + 1..=log.log_start_offset().get()).contains(&lost.end) =>
+            {
+                from = lost.end;
+            }
+            read => return read?.ok_or(CompactionError::Changed),
+        }
     }
-    log.verified_regions(segment.name(), from, pace.read_bytes)
-        .await?
-        .ok_or(CompactionError::Changed)
-}
-
-/// Iterates over the batches in `regions`.
-pub(crate) fn batches(regions: &Regions) -> BatchIter<'_> {
-    // An index region starts with a batch, so accept any offset for the first batch.
-    BatchIter::new(&regions.block, regions.start, 0)
+    Err(CompactionError::Changed)
 }
 
 /// Decompresses a batch's records. Returns `None` if that fails or exceeds the size limit.

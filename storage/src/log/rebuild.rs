@@ -6,7 +6,8 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use protocol::batch::RawBatch;
+use protocol::batch::{HEADER_BYTES, RawBatch};
+use runtime::ReadBlock;
 
 use crate::error::ReadError;
 use crate::limits::{BLOCK_BYTES, INDEX_PAGE_ENTRIES_WANTED, PAGE_BYTES, round_up};
@@ -19,11 +20,58 @@ use crate::store::{RecoveryRule, StoreInner};
 
 /// How long to wait for the flusher to unlock a log's files before the caller retries.
 const FLUSH_WAIT_TIMEOUT: Duration = Duration::from_millis(20);
+/// The size of one read from a segment whose index is rebuilt.
+const WINDOW_BYTES: u32 = 1 << 20;
 
 struct SegmentScan {
     entries: Vec<IndexEntry>,
     end: u32,
     end_offset: i64,
+}
+
+/// Reads the bytes of a segment file below `until`, in ascending order.
+struct SegmentReader {
+    file: Rc<runtime::File>,
+    until: u32,
+    /// The bytes that were read last, and their position.
+    window: Option<(u32, ReadBlock)>,
+}
+
+impl SegmentReader {
+    /// Returns fewer bytes at `until` or at the end of the file.
+    async fn read(&mut self, range: Range<u32>) -> Result<ReadBlock, ReadError> {
+        let (start, end) = (range.start, range.end.min(self.until));
+        let covers =
+            |(at, bytes): &(u32, ReadBlock)| *at <= start && (end - at) as usize <= bytes.len();
+        let (at, bytes) = match self.window.take().filter(covers) {
+            Some(window) => window,
+            None => {
+                let count = (end - start).max(WINDOW_BYTES).min(self.until - start);
+                let read = self.file.read_at(u64::from(start), count as usize).await;
+                (start, read.map_err(io_error)?)
+            }
+        };
+        let wanted = bytes.slice((start - at) as usize..bytes.len().min((end - at) as usize));
+        self.window = Some((at, bytes));
+        Ok(wanted)
+    }
+
+    /// The valid batch at `position`, if there is one and its base offset is in `offsets`.
+    async fn batch_at(
+        &mut self,
+        position: u32,
+        offsets: Range<i64>,
+    ) -> Result<Option<ReadBlock>, ReadError> {
+        let head = self.read(position..position + HEADER_BYTES as u32).await?;
+        let Some((header, size)) = header_at(&head, position, offsets.start) else {
+            return Ok(None);
+        };
+        if header.base_offset() >= offsets.end || size > (self.until - position) as usize {
+            return Ok(None);
+        }
+        let batch = self.read(position..position + size as u32).await?;
+        Ok((batch.len() == size && RawBatch(&batch).check().is_ok()).then_some(batch))
+    }
 }
 
 impl Log {
@@ -110,31 +158,33 @@ impl Log {
         });
         let index_interval = self.0.config.borrow().index_interval_bytes;
         let file = store.read_file(self, segment.base).await.map_err(io_error)?;
-        let mut position = 0;
-        let mut missing = false;
+        let mut reader = SegmentReader { file, until, window: None };
+        let (mut position, mut missing, mut is_corrupt) = (0, false, false);
         while position < until {
-            let window = (until - position).min(1 << 20);
-            let mut bytes =
-                file.read_at(u64::from(position), window as usize).await.map_err(io_error)?;
             let next = state.end;
-            if let Some((_, size)) = header_at(&bytes, position, next)
-                && size > bytes.len()
-                && size as u64 <= u64::from(until - position)
-            {
-                bytes = file.read_at(u64::from(position), size).await.map_err(io_error)?;
-            }
-            let placed = header_at(&bytes, position, next).and_then(|(_, size)| bytes.get(..size));
-            let valid = placed.filter(|bytes| RawBatch(bytes).check().is_ok());
-            let Some(batch) = valid else {
-                // Padding or corruption: skip to the next block.
+            let Some(batch) = reader.batch_at(position, next..segment.end).await? else {
+                // Padding, a lost journal group or corruption.
                 let block_end = round_up(position + 1).min(until);
-                let rest = bytes.get(..(block_end - position) as usize).unwrap_or(&bytes);
-                let is_padding =
-                    !position.is_multiple_of(BLOCK_BYTES) && rest.iter().all(|byte| *byte == 0);
-                missing |= !is_padding;
-                position = block_end;
+                let rest = reader.read(position..block_end).await?;
+                let zeros = rest.iter().take_while(|byte| **byte == 0).count() as u32;
+                // Recovery puts zeros in place of a lost group, and the next batch begins with up
+                // to 7 more. Corrupt bytes are not searched: a record's value may contain a batch.
+                let mut resumed = None;
+                let starts = position + zeros.saturating_sub(7).max(1)
+                    ..(position + zeros + 1).min(block_end);
+                for start in starts.filter(|_| !is_corrupt) {
+                    if reader.batch_at(start, next..segment.end).await?.is_some() {
+                        resumed = Some(start);
+                        break;
+                    }
+                }
+                let is_zero = position + zeros == block_end;
+                is_corrupt |= !is_zero && resumed.is_none();
+                missing |= !is_zero || resumed.is_some() || position.is_multiple_of(BLOCK_BYTES);
+                position = resumed.unwrap_or(block_end);
                 continue;
             };
+            let batch = &batch[..];
             let header =
                 protocol::batch::BatchHeader::peek(batch).expect("a checked batch has one");
             let base_offset = header.base_offset();
@@ -146,7 +196,7 @@ impl Log {
                 }
                 state.end = base_offset;
             }
-            missing = false;
+            (missing, is_corrupt) = (false, false);
             let placement = BatchPlacement {
                 header,
                 position,

@@ -275,6 +275,7 @@ impl LogState {
         if let Some(marker) = placed.marker {
             let settled = placed.settled.max(self.high_watermark);
             self.transactions.end(producer, last, marker, settled);
+            self.forget_deleted_losses();
         } else if header.record_count() > 0 {
             // Ignore batches that compaction emptied, because their transaction marker may have
             // been removed.
@@ -401,8 +402,17 @@ impl LogState {
         self.high_watermark = self.high_watermark.max(to);
         self.epochs.trim(to);
         self.transactions.forget_aborted(to);
-        self.quarantined.retain(|it| it.end > to);
+        self.forget_deleted_losses();
         true
+    }
+
+    /// Drops the lost ranges below the log start offset, except those that may have held the marker
+    /// of a transaction that is still open here. Such a replica needs a new copy.
+    fn forget_deleted_losses(&mut self) {
+        if !self.quarantined.is_empty() {
+            let open = self.transactions.first_undecided(i64::MAX).unwrap_or(i64::MAX);
+            self.quarantined.retain(|it| it.end > self.log_start.min(open));
+        }
     }
 }
 

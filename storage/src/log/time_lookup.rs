@@ -9,7 +9,6 @@ use crate::config::Tuning;
 use crate::error::ReadError;
 use crate::log::disk::Regions;
 use crate::log::{Log, TimestampedOffset, offset};
-use crate::segment::walk::BatchIter;
 
 impl Log {
     /// Finds the first record at or after the log start whose timestamp is at least `timestamp`,
@@ -65,13 +64,11 @@ struct OverCost;
 
 impl TimeSearch<'_> {
     async fn in_regions(&self, regions: &Regions) -> Option<TimestampedOffset> {
-        let mut next = 0;
-        for entry in regions.entries.iter().filter(|it| it.max_timestamp >= self.timestamp) {
-            let start = (entry.position - regions.start) as usize;
-            for placed in BatchIter::new(&regions.block[start..], entry.position, next) {
-                next = placed.next_offset();
+        let entries = regions.entries.iter().enumerate();
+        for (at, _) in entries.filter(|(_, it)| it.max_timestamp >= self.timestamp) {
+            for placed in regions.batches_of(at) {
                 if placed.header.max_timestamp() >= self.timestamp
-                    && next > self.from
+                    && placed.next_offset() > self.from
                     && let Some(found) = self.in_batch(placed.bytes).await
                 {
                     return Some(found);

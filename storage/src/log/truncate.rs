@@ -391,8 +391,7 @@ impl Log {
         while after.max_timestamp_offset < 0 {
             let regions = self.regions_for_time(after.base, at, after.max_timestamp).await;
             let Some(regions) = regions? else { return Ok(false) };
-            let mut batches = BatchIter::new(&regions.block, regions.start, 0);
-            let newest = batches.find(|it| has_max_timestamp(it.header));
+            let newest = regions.batches().find(|it| has_max_timestamp(it.header));
             after.max_timestamp_offset = newest.map_or(-1, |it| it.header.base_offset());
             at = regions.end_offset;
         }

@@ -23,6 +23,8 @@ use storage::{
 
 use crate::model::{Random, append_at, open, partition, tiny};
 
+mod damage;
+
 /// Tombstone retention, in milliseconds.
 const DELETE_RETENTION_MS: i64 = 500;
 const PRODUCERS: u64 = 3;
@@ -750,7 +752,7 @@ fn tombstone_stays(after_undecodable: bool) -> bool {
 
 /// The base offsets of the batches that contain records.
 async fn offsets_with_records(log: &Log) -> Vec<i64> {
-    let (mut offsets, mut from) = (Vec::new(), 0);
+    let (mut offsets, mut from) = (Vec::new(), log.log_start_offset().get());
     let end = log.log_end_offset().get();
     while from < end {
         let bytes = read(log, from, 1, end).await;

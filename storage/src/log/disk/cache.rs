@@ -10,6 +10,7 @@ use runtime::sync::Notify;
 
 use crate::log::read::BatchSource;
 use crate::segment::index::{IndexEntry, IndexPage};
+use crate::segment::walk::{BatchIter, PositionedBatch};
 
 /// Consecutive index regions of a segment, read and verified.
 pub(crate) struct Regions {
@@ -23,6 +24,22 @@ pub(crate) struct Regions {
     pub(crate) end_offset: i64,
     pub(crate) entries: Vec<IndexEntry>,
     pub(crate) block: ReadBlock,
+}
+
+impl Regions {
+    /// The batches of all index regions.
+    pub(crate) fn batches(&self) -> impl Iterator<Item = PositionedBatch<'_>> {
+        (0..self.entries.len()).flat_map(|at| self.batches_of(at))
+    }
+
+    /// The batches of one index region. Only the index shows where the next region starts: the gap
+    /// before it is padding or, after the loss of a journal group, of any length.
+    pub(crate) fn batches_of(&self, at: usize) -> BatchIter<'_> {
+        let position = self.entries[at].position;
+        let end = self.entries.get(at + 1).map_or(self.end, |next| next.position - next.gap);
+        let bytes = &self.block[(position - self.start) as usize..(end - self.start) as usize];
+        BatchIter::new(bytes, position, 0)
+    }
 }
 
 impl BatchSource for Regions {

@@ -14,6 +14,19 @@ fn state() -> LogState {
     LogState::new(1, partition, 0, 0)
 }
 
+#[test]
+fn a_deleted_loss_is_kept_while_it_may_have_held_the_marker_of_an_open_transaction() {
+    let mut it = state();
+    it.transactions.record_batch(7, 0, 4);
+    it.quarantine(1..3);
+    it.quarantine(5..6);
+    it.trim(9);
+    assert_eq!(it.quarantined.iter().map(|lost| lost.start).collect::<Vec<_>>(), [5]);
+    it.transactions.end(7, 9, Marker { committed: false, coordinator_epoch: 0 }, 0);
+    it.forget_deleted_losses();
+    assert!(it.quarantined.is_empty());
+}
+
 proptest! {
     #[test]
     fn quarantined_ranges_are_merged(ranges in prop::collection::vec((0i64..60, 1i64..9), 0..12)) {
