@@ -227,7 +227,7 @@ impl Controller {
             {
                 let is_new = reports.insert((broker, peer), now).is_none();
                 if is_new {
-                    tracing::warn!(from = %broker, to = %peer, "a broker cannot connect to the native listener of another; check the firewall and --advertise");
+                    tracing::warn!(from = %broker, to = %peer, "a broker cannot connect to the native listener of another; its log has the error; check the firewall, --advertise and the certificates");
                 }
             }
             // Reports about the broker's previous process no longer apply.

@@ -89,6 +89,8 @@ pub(crate) struct Links {
 #[derive(Default)]
 struct Link {
     open: RefCell<Option<(PeerInfo, Peer)>>,
+    /// Why the last attempt to connect failed, if it did.
+    error: RefCell<Option<String>>,
 }
 
 impl Links {
@@ -143,6 +145,11 @@ impl Links {
         let open = links.get(address)?.open.borrow();
         open.as_ref().map(|(reported, _)| reported.clone())
     }
+
+    /// Why the last attempt to connect to `address` failed, if it did.
+    pub(crate) fn connect_error(&self, address: &str) -> Option<String> {
+        self.links.borrow().get(address)?.error.borrow().clone()
+    }
 }
 
 impl Link {
@@ -155,7 +162,9 @@ impl Link {
                 connect_timeout: CONNECT_TIMEOUT,
                 trust: me.members.as_ref().map(|members| members.trust.clone()),
             };
-            match Peer::connect_to_coordinator(world, address, config).await {
+            let connected = Peer::connect_to_coordinator(world, address, config).await;
+            self.error.replace(connected.as_ref().err().map(ToString::to_string));
+            match connected {
                 Ok(peer) => self.exchange_identities(world, me, &peer).await,
                 Err(error) => tracing::debug!(%error, "cannot connect to another coordinator"),
             }

@@ -34,8 +34,9 @@ impl Node {
                     seconds = elapsed.as_secs(),
                     voters = self.describe_voters(),
                     "no quorum: leaders cannot change and topics cannot be created. Start the \
-                     missing coordinators. If a majority of their directories is lost for good, \
-                     run 'corelog cluster recover'; see docs/user/runbooks/lost-quorum.md"
+                     missing coordinators, or fix the connection errors listed here. If a \
+                     majority of their directories is lost for good, run 'corelog cluster \
+                     recover'; see docs/user/runbooks/lost-quorum.md"
                 );
             }
         }
@@ -52,7 +53,9 @@ impl Node {
                 Some(_) => "has lost its directory and cannot vote",
                 None => "does not respond",
             };
-            format!("coordinator {} {status}", member.id)
+            let error = self.links.connect_error(&member.address).filter(|_| *disk != own);
+            let error = error.map_or(String::new(), |error| format!(" ({error})"));
+            format!("coordinator {} {status}{error}", member.id)
         });
         let mut voters: Vec<_> = voters.collect();
         voters.sort();

@@ -35,7 +35,7 @@ mod seed;
 mod tiering;
 mod topics;
 
-pub use acls::{ACLS_MAX, ACLS_PER_REQUEST};
+pub use acls::ACLS_MAX;
 pub use deleted_topics::topics_to_purge;
 pub use quotas::QUOTAS_MAX;
 pub use reachability::Unreachable;

@@ -21,6 +21,8 @@ pub use host::AddressRange;
 pub const ANY: &str = "*";
 /// The name of the only [`ResourceType::Cluster`] resource.
 pub const CLUSTER: &str = "kafka-cluster";
+/// The maximum number of ACLs that one request may create or delete, as in Kafka.
+pub const ACLS_PER_REQUEST: usize = 10_000;
 /// The principal that matches all users.
 const WILDCARD_PRINCIPAL: &str = "User:*";
 

@@ -244,6 +244,12 @@ pub struct CommandError {
 }
 
 impl CommandError {
+    /// Returns the error of a request that exceeds [`crate::acl::ACLS_PER_REQUEST`].
+    pub fn too_many_acls() -> Self {
+        let message = "Unable to perform excessively large batch operation.";
+        Self::new(ErrorCode::PolicyViolation, message)
+    }
+
     /// An error with a Kafka error code and a message for the client.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: message.into() }

@@ -15,6 +15,7 @@ mod message;
 pub mod mutation;
 pub mod native;
 pub mod offset;
+pub mod re2;
 pub mod reader;
 #[cfg(any(test, fuzzing))]
 pub mod sample;

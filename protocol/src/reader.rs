@@ -59,8 +59,12 @@ pub enum Cap {
     Topics,
     /// Partitions, over all topics.
     Partitions,
-    /// Group ids and other coordinator keys.
-    Groups,
+    /// Partitions whose records a request appends, reads, acknowledges or moves, or whose offsets
+    /// it deletes, over all topics. Each costs several times as much as one of
+    /// [`Self::Partitions`].
+    RecordPartitions,
+    /// Groups, coordinator keys, members, users, features, subtopologies and parts of quotas.
+    Entities,
     /// Tagged fields in one section.
     Tags,
     /// Bytes of one string.
@@ -79,8 +83,8 @@ impl std::fmt::Display for Cap {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::Topics => "topics",
-            Self::Partitions => "partitions",
-            Self::Groups => "groups",
+            Self::Partitions | Self::RecordPartitions => "partitions",
+            Self::Entities => "groups, users or similar entities",
             Self::Tags => "tagged fields",
             Self::StringBytes => "bytes of text",
             Self::RepeatedBytes => "topics or partitions for so long a name",
@@ -97,8 +101,10 @@ pub struct Limits {
     pub topics: u32,
     /// See [`Cap::Partitions`].
     pub partitions: u32,
-    /// See [`Cap::Groups`].
-    pub groups: u32,
+    /// See [`Cap::RecordPartitions`].
+    pub record_partitions: u32,
+    /// See [`Cap::Entities`].
+    pub entities: u32,
     /// See [`Cap::Tags`].
     pub tags: u32,
     /// See [`Cap::StringBytes`].
@@ -112,7 +118,8 @@ impl Limits {
     pub const REQUEST: Self = Self {
         topics: 10_000,
         partitions: 100_000,
-        groups: 1_000,
+        record_partitions: 25_000,
+        entities: 10_000,
         tags: 64,
         string_bytes: 32_767,
         items: 1_000_000,
@@ -121,7 +128,8 @@ impl Limits {
     pub const RESPONSE: Self = Self {
         topics: 1_000_000,
         partitions: 10_000_000,
-        groups: 1_000_000,
+        record_partitions: 10_000_000,
+        entities: 1_000_000,
         tags: 64,
         string_bytes: 32_767,
         items: 100_000_000,
@@ -293,14 +301,15 @@ impl<'a> Reader<'a> {
         let left = match cap {
             Cap::Topics => &mut self.left.topics,
             Cap::Partitions => &mut self.left.partitions,
-            Cap::Groups => &mut self.left.groups,
+            Cap::RecordPartitions => &mut self.left.record_partitions,
+            Cap::Entities => &mut self.left.entities,
             Cap::Tags | Cap::StringBytes | Cap::RepeatedBytes | Cap::Structures | Cap::Items => {
                 &mut self.left.items
             }
         };
         let claimed = u32::try_from(count).ok().and_then(|count| left.checked_sub(count));
         *left = claimed.ok_or(DecodeError::OverCap(cap))?;
-        if matches!(cap, Cap::Topics | Cap::Partitions) {
+        if matches!(cap, Cap::Topics | Cap::Partitions | Cap::RecordPartitions) {
             let left = self.repeated_bytes.checked_sub(count.saturating_mul(self.text_bytes_max));
             self.repeated_bytes = left.ok_or(DecodeError::OverCap(Cap::RepeatedBytes))?;
         } else if cap == Cap::Items && item_memory_bytes > size_of::<i64>() {

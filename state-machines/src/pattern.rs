@@ -10,15 +10,9 @@ use regex_automata::hybrid::dfa::{Cache, DFA};
 use regex_automata::nfa::thompson::{self, WhichCaptures};
 use regex_automata::util::start;
 use regex_automata::{Anchored, MatchKind};
-use regex_syntax::ast::{self, Ast, ClassSetBinaryOp, ClassSetItem, Flag};
-use regex_syntax::hir::translate::Translator;
 use regex_syntax::hir::{Hir, Look};
 
-const PATTERN_BYTES_MAX: usize = 4096;
 const COMPILED_BYTES_MAX: usize = 1 << 20;
-/// Maximum number of character classes in a pattern that ignores case. Case folding visits every
-/// code point of a class, which takes milliseconds for a class such as `[\s\S]`.
-const FOLDED_CLASSES_MAX: usize = 64;
 /// Memory limit for the states of the lazy DFA.
 const CACHE_BYTES_MAX: usize = 16 << 20;
 /// Limit on the number of computed DFA transitions times the size of the largest state.
@@ -29,7 +23,7 @@ const STEPS_MAX: usize = 200_000_000;
 pub enum PatternError {
     /// The syntax is invalid, or the pattern is too large.
     Invalid,
-    /// Matching needs too many steps, or tests for a word boundary in a name that is not ASCII.
+    /// Matching needs too many steps.
     TooComplex,
 }
 
@@ -65,12 +59,7 @@ pub fn match_names<'a>(
 }
 
 fn compile(pattern: &str) -> Option<DFA> {
-    if pattern.len() > PATTERN_BYTES_MAX {
-        return None;
-    }
-    let ast = ast::parse::Parser::new().parse(pattern).ok()?;
-    ast::visit(&ast, FoldedClasses::default()).ok()?;
-    let hir = Translator::new().translate(pattern, &ast).ok()?;
+    let hir = protocol::re2::parse(pattern).ok()?;
     let whole = Hir::concat(vec![Hir::look(Look::Start), hir, Hir::look(Look::End)]);
     let config = thompson::Config::new()
         .which_captures(WhichCaptures::None)
@@ -78,49 +67,9 @@ fn compile(pattern: &str) -> Option<DFA> {
     let nfa = thompson::Compiler::new().configure(config).build_from_hir(&whole).ok()?;
     let config = DFA::config()
         .match_kind(MatchKind::All)
-        .unicode_word_boundary(true)
         .cache_capacity(CACHE_BYTES_MAX)
         .minimum_cache_clear_count(Some(0));
     DFA::builder().configure(config).build_from_nfa(nfa).ok()
-}
-
-/// Enforces [`FOLDED_CLASSES_MAX`].
-#[derive(Default)]
-struct FoldedClasses {
-    ignores_case: bool,
-    classes: usize,
-}
-
-impl ast::Visitor for FoldedClasses {
-    type Output = ();
-    type Err = ();
-
-    fn finish(self) -> Result<(), ()> {
-        if self.ignores_case && self.classes > FOLDED_CLASSES_MAX { Err(()) } else { Ok(()) }
-    }
-
-    fn visit_pre(&mut self, ast: &Ast) -> Result<(), ()> {
-        let flags = match ast {
-            Ast::Flags(set) => Some(&set.flags),
-            Ast::Group(group) => group.flags(),
-            _ => None,
-        };
-        self.ignores_case |=
-            flags.and_then(|it| it.flag_state(Flag::CaseInsensitive)) == Some(true);
-        self.classes += usize::from(matches!(ast, Ast::ClassUnicode(_) | Ast::ClassBracketed(_)));
-        Ok(())
-    }
-
-    fn visit_class_set_item_pre(&mut self, item: &ClassSetItem) -> Result<(), ()> {
-        self.classes +=
-            usize::from(matches!(item, ClassSetItem::Unicode(_) | ClassSetItem::Bracketed(_)));
-        Ok(())
-    }
-
-    fn visit_class_set_binary_op_pre(&mut self, _: &ClassSetBinaryOp) -> Result<(), ()> {
-        self.classes += 2;
-        Ok(())
-    }
 }
 
 /// Runs a lazy DFA. A known transition takes constant time, and computing a new one takes time in
@@ -204,6 +153,13 @@ mod tests {
             ("(?x)a # comment", "a", true),
             (r"\w+\b.\d", "orders-2", true),
             (r"\pL.", "éé", true),
+            (r"[\w.-]{1,249}", "a.b-c_1", true),
+            (r"\w", "ü", false),
+            (r"\W\D\S", "üüü", true),
+            (r"(?x)[^\s\d]\s", "a ", true),
+            (r".*\borders\b.*", "zürich-orders", true),
+            (r".*\Borders.*", "zürich-orders", false),
+            (r"app\<1\>\101", "app<1>A", true),
         ] {
             assert_eq!(matches(pattern, name), Ok(expected), "{pattern} on {name}");
         }
@@ -211,8 +167,8 @@ mod tests {
 
     #[test]
     fn invalid_and_large_patterns_are_rejected() {
-        let long = "a".repeat(PATTERN_BYTES_MAX + 1);
-        let classes = r"[\s\S]".repeat(FOLDED_CLASSES_MAX + 1);
+        let long = "a".repeat(4_097);
+        let classes = r"[\s\S]".repeat(65);
         let (flag, group) = (format!("(?i){classes}"), format!("(?i:{classes})"));
         // RE2 syntax has no look-around or back-references.
         let invalid = ["(", "a)(b", "[", "(?=a)", r"(a)\1", "*", "((a{1000}){1000}){1000}"];

@@ -26,10 +26,11 @@ def sized(data):
 
 def build(records, attributes, producer):
     """`records` are (timestamp, key, value, headers), and `producer` is (id, epoch, sequence)."""
-    first, payload = records[0][0], b""
+    first, payload = records[0][0], bytearray()
     for delta, (timestamp, key, value, headers) in enumerate(records):
         fields = [b"\0", varint(timestamp - first), varint(delta), sized(key), sized(value), varint(len(headers))]
         payload += sized(b"".join(fields + [sized(part) for header in headers for part in header]))
+    payload = bytes(payload)
     if name := CODECS[attributes & CODEC_MASK]:
         payload = bytes(getattr(compression, name + "_encode")(payload))
     values = (attributes, len(records) - 1, first, max(it[0] for it in records), *producer, len(records))

@@ -193,13 +193,13 @@ fn expected(api: Api) -> ([i16; 4], Option<i16>) {
         | WriteTxnMarkers
         | DescribeClientQuotas
         | AlterClientQuotas
+        | RotateClusterKey
         | DescribeUserScramCredentials => ([C; 4], Some(0)),
         AlterReplicaLogDirs => ([C; 4], Some(57)),
         // There is no such user.
         AlterUserScramCredentials => ([C; 4], Some(91)),
         // The request holds no topic.
         RestoreTieredTopic => ([C; 4], Some(42)),
-        RotateClusterKey => ([C; 4], Some(0)),
         UnregisterBroker => ([C; 4], Some(102)),
         UnregisterController => ([C; 4], Some(136)),
         UpdateFeatures | AddRaftVoter | RemoveRaftVoter => ([C; 4], None),

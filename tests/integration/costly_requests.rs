@@ -6,14 +6,19 @@ use protocol::ErrorCode;
 use protocol::batch::Compression;
 use protocol::batch::builder::BatchBuilder;
 use protocol::kafka::Api;
+use protocol::kafka::create_topics::{CreatableTopic, CreateTopicsRequest, CreateTopicsResponse};
+use protocol::kafka::delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
+use protocol::kafka::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
 use protocol::kafka::inspect::InspectRequest;
 use protocol::kafka::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
 };
+use protocol::kafka::offset_commit::OffsetCommitResponse;
 use protocol::kafka::produce::{PartitionProduceData, ProduceRequest, ProduceResponse};
 
 use crate::fixture::{is_apache_kafka, now_ms};
-use crate::requests::produce_request;
+use crate::requests::{commit_request, produce_request};
+use crate::wait::eventually;
 use crate::wire::{Client, PendingRequest, Server, batch};
 
 const DEFERRED: &str = "corelog_produce_deferred_batches_total";
@@ -134,16 +139,95 @@ fn producers_wait_while_deferred_batches_fill_their_memory() {
 }
 
 #[test]
-fn s9_only_produce_requests_may_exceed_16_mib() {
+fn s9_an_administrative_request_may_have_4_mib() {
     if is_apache_kafka() {
         return;
     }
     let server = Server::start(&["--shards", "1"]);
-    for (bytes, is_closed) in [(15 << 20, false), (16 << 20, true)] {
+    for (bytes, is_closed) in [(3 << 20, false), (4 << 20, true)] {
         let mut client = server.connect();
         let request = InspectRequest { query: "build", parameters: &vec![b' '; bytes] };
         client.send(Api::Inspect, 0, &request);
         assert_eq!(client.is_closed(), is_closed, "{bytes} bytes");
     }
-    assert!(server.log().contains("a request other than Produce exceeds 16 MiB"));
+    assert!(server.log().contains("the request exceeds the size limit of its API"));
+}
+
+#[test]
+fn a_metadata_change_that_yields_is_complete_before_its_response() {
+    if is_apache_kafka() {
+        return;
+    }
+    let server = Server::start(&["--shards", "2"]);
+    let (mut client, records) = (server.connect(), batch(&[now_ms()]));
+    let names: Vec<String> = (0..1_500).map(|it| format!("t{it}")).collect();
+    let produce_to_last = |client: &mut Client| {
+        let pending = client.send(Api::Produce, 12, &produce_request("t1499", 0, &records));
+        results(client, pending)[0]
+    };
+    for _ in 0..2 {
+        let topics = names.iter().map(|name| CreatableTopic {
+            name,
+            num_partitions: 1,
+            replication_factor: 1,
+            ..CreatableTopic::default()
+        });
+        let request = CreateTopicsRequest { topics: topics.collect(), ..Default::default() };
+        let response = client.call(Api::CreateTopics, 7, &request);
+        let created = response.read::<CreateTopicsResponse<'_>>().topics;
+        assert!(created.iter().all(|it| it.error_code == ErrorCode::None));
+        assert_eq!(produce_to_last(&mut client), (ErrorCode::None, 0));
+
+        let topic_names = names.iter().map(String::as_str).collect();
+        let request = DeleteTopicsRequest { topic_names, ..Default::default() };
+        let response = client.call(Api::DeleteTopics, 5, &request);
+        let deleted = response.read::<DeleteTopicsResponse<'_>>().responses;
+        assert!(deleted.iter().all(|it| it.error_code == ErrorCode::None));
+        assert_eq!(produce_to_last(&mut client).0, ErrorCode::UnknownTopicOrPartition);
+    }
+}
+
+#[test]
+fn s19_a_commit_is_limited_but_all_groups_fit_into_one_lookup() {
+    if is_apache_kafka() {
+        return;
+    }
+    let server = Server::start(&["--shards", "1"]);
+    let mut client = server.connect();
+    assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
+    let groups: Vec<String> = (0..10_000).map(|it| format!("g{it}")).collect();
+    let coordinator_keys = groups.iter().map(String::as_str).collect();
+    let request = FindCoordinatorRequest { coordinator_keys, ..Default::default() };
+    let response = client.call(Api::FindCoordinator, 4, &request);
+    assert_eq!(response.read::<FindCoordinatorResponse<'_>>().coordinators.len(), 10_000);
+
+    let mut commit = |offsets: usize| {
+        let mut request = commit_request("g", "t", 1);
+        let partitions = &mut request.topics[0].partitions;
+        partitions.resize(offsets, partitions[0].clone());
+        let response = client.call(Api::OffsetCommit, 8, &request);
+        response.read::<OffsetCommitResponse<'_>>().topics[0].partitions[0].error_code
+    };
+    eventually("a commit of many offsets", || commit(10_000) == ErrorCode::None);
+    assert_eq!(commit(40_000), ErrorCode::InvalidCommitOffsetSize);
+}
+
+#[test]
+fn batches_keep_their_order_when_a_request_is_appended_in_steps() {
+    if is_apache_kafka() {
+        return;
+    }
+    let server = Server::start(&["--shards", "2"]);
+    let (mut client, records) = (server.connect(), batch(&[now_ms()]));
+    assert_eq!(client.create("t", 2, &[]), ErrorCode::None);
+    let topics = (0..9_000).flat_map(|it| produce_request("t", it % 2, &records).topic_data);
+    let request =
+        ProduceRequest { topic_data: topics.collect(), ..produce_request("t", 0, &records) };
+    let wide = client.send(Api::Produce, 12, &request);
+    let next = client.send(Api::Produce, 12, &produce_request("t", 1, &records));
+    let response = client.receive(wide);
+    let responses = response.read::<ProduceResponse<'_>>().responses;
+    let offsets = responses.iter().map(|it| it.partition_responses[0].base_offset);
+    assert!(offsets.eq((0..9_000).map(|it| it / 2)));
+    assert_eq!(results(&mut client, next), [(ErrorCode::None, 4_500)]);
 }

@@ -31,7 +31,7 @@ def definition(name):
             if (kind := field["type"].removeprefix("[]")) in shared:
                 field["fields"] = shared[kind]
 
-    for fields in [message["fields"], *shared.values()]:
+    for fields in [message.get("fields", []), *shared.values()]:
         inline(fields)
     return message
 

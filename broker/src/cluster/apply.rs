@@ -5,15 +5,15 @@
 //! switches to the next metadata image and updates its partitions to match ([`reconcile`]). As a
 //! result, a partition is never visible before its log exists.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
 use metadata::config::TopicConfig;
-use metadata::image::ApplyError;
+use metadata::image::{ApplyError, ConfigMap};
 use metadata::{Changes, Image, Record, Topic, topic_name};
-use protocol::{LeaderEpoch, TopicId, TopicPartition};
-use runtime::{Map, ShardId};
+use protocol::{LeaderEpoch, TopicPartition};
+use runtime::ShardId;
 use storage::LogConfig;
 
 use crate::controller_client::decide::ChangeError;
@@ -45,7 +45,7 @@ pub(crate) async fn reconcile(
     for id in ShardId::all(shard.count()) {
         let (next, owners) = (next.clone(), owners.clone());
         let done = shard.on(id, move |target_shard: Rc<Shard>| async move {
-            target_shard.reconcile(&next, &owners)
+            target_shard.reconcile(&next, &owners).await
         });
         if let Err(error) = done.await? {
             shard.fail(&error);
@@ -117,8 +117,8 @@ pub(crate) async fn create_replica_logs(
     Ok(created)
 }
 
-/// Cache of the topic configurations resolved while applying one metadata change.
-type Configs = Map<TopicId, Rc<TopicConfig>>;
+/// The topic configurations resolved while applying one metadata change, by a topic's own configs.
+type Configs = BTreeMap<ConfigMap, Rc<TopicConfig>>;
 
 /// Assigns each new partition to the shard that owns the fewest partitions.
 fn assign_to_shards(shard: &Shard, partitions: BTreeSet<TopicPartition>) -> Vec<PartitionOwner> {
@@ -188,34 +188,46 @@ impl Shard {
 
     /// Switches to the next metadata image and updates the partitions of this shard that changed.
     /// `owners` gives the owning shard of each partition whose log is new.
-    fn reconcile(
+    ///
+    /// The replicas that have records change their roles together with the image. The other steps
+    /// yield, and look to other tasks as if this broker had received the change slightly later.
+    async fn reconcile(
         self: &Rc<Self>,
         next: &MetadataChange,
         owners: &[PartitionOwner],
     ) -> Result<(), ApplyError> {
-        let mut changes = self.view.advance(self.world.now(), next)?;
+        let mut changes = self.view.advance(&self.world, next).await?;
         self.view.set_owners(owners);
         // A log may be created some time after its partition first appeared in the image.
         changes.partitions.extend(owners.iter().map(|(id, _)| *id));
         let image = self.view.image();
-        for topic in changes.deleted.iter().chain(&changes.purged) {
-            for (index, _) in topic.indexed() {
-                let id = TopicPartition { topic: topic.id, index };
-                if image.keeps_logs_of(topic.id) {
-                    self.resign(topic, id);
-                    self.suspend_replica(id);
-                } else {
-                    self.remove_replica(topic, id);
-                }
-            }
+        let deleted = changes.deleted.iter().chain(&changes.purged);
+        let (restorable, purged): (Vec<_>, Vec<_>) =
+            deleted.partition(|topic| image.keeps_logs_of(topic.id));
+        for (topic, id) in partitions_of(restorable) {
+            self.resign(topic, id);
+            self.suspend_replica(id);
         }
-        for topic in &changes.deleted {
+        if !changes.deleted.is_empty() {
             for handler in internal_topics::all(self) {
-                handler.topic_deleted(self, topic);
+                handler.topics_deleted(self, &changes.deleted);
             }
         }
-        self.update_replica_roles(changes.partitions.iter().copied());
-        self.reconfigure(&changes);
+        // With a snapshot, `owners` includes the logs that were found on disk.
+        let is_incremental = matches!(next, MetadataChange::Records(_));
+        let empty: BTreeSet<_> = owners.iter().filter(|_| is_incremental).map(|it| it.0).collect();
+        self.update_replica_roles(changes.partitions.difference(&empty).copied());
+
+        for (count, (topic, id)) in partitions_of(purged).enumerate() {
+            self.remove_replica(topic, id);
+            self.world.yield_after(count).await;
+        }
+        let mut configs = Configs::new();
+        for id in empty {
+            self.update_replica_role(&image, id, &mut configs);
+            self.world.yield_if_needed().await;
+        }
+        self.reconfigure(&changes, &mut configs).await;
         Ok(())
     }
 
@@ -225,24 +237,25 @@ impl Shard {
         self: &Rc<Self>,
         partitions: impl Iterator<Item = TopicPartition>,
     ) {
-        let image = self.view.image();
-        let own_id = self.node.broker_id;
-        // The partitions of a topic share one resolved configuration.
-        let mut configs = Map::default();
-        for id in partitions {
-            let Some(topic) = image.topic(id.topic) else {
-                self.suspend_replica(id);
-                continue;
-            };
-            match topic.partition(id.index) {
-                Some(assignment) if !assignment.replicas.contains(&own_id) => {
-                    self.remove_replica(topic, id);
-                }
-                Some(_) if self.view.owner(id) == Some(self.id) => {
-                    self.apply_replica_role(&image, id, &mut configs);
-                }
-                Some(_) | None => {}
+        let (image, mut configs) = (self.view.image(), Configs::new());
+        partitions.for_each(|id| self.update_replica_role(&image, id, &mut configs));
+    }
+
+    fn update_replica_role(
+        self: &Rc<Self>,
+        image: &Image,
+        id: TopicPartition,
+        configs: &mut Configs,
+    ) {
+        let Some(topic) = image.topic(id.topic) else { return self.suspend_replica(id) };
+        match topic.partition(id.index) {
+            Some(assignment) if !assignment.replicas.contains(&self.node.broker_id) => {
+                self.remove_replica(topic, id);
             }
+            Some(_) if self.view.owner(id) == Some(self.id) => {
+                self.apply_replica_role(image, id, configs);
+            }
+            Some(_) | None => {}
         }
     }
 
@@ -279,6 +292,8 @@ impl Shard {
                 self.unfollow(id);
                 let leads = |it: &Rc<Partition>| it.epoch() == assignment.leader_epoch;
                 if let Some(partition) = self.partition(id).filter(leads) {
+                    // The same change may have raised `min.insync.replicas` before the ISR shrank.
+                    partition.configure(config);
                     return partition.update_assignment(self, assignment);
                 }
                 // This broker may have been the leader in an older epoch.
@@ -348,35 +363,41 @@ impl Shard {
     }
 
     /// Applies changed topic and broker configurations to the affected partitions.
-    fn reconfigure(self: &Rc<Self>, changes: &Changes) {
+    async fn reconfigure(self: &Rc<Self>, changes: &Changes, configs: &mut Configs) {
         let image = self.view.image();
-        if changes.broker_configs {
+        let topics = if changes.broker_configs {
             self.store.limit_compaction(settings::compaction_limits(self));
-            image.topics().for_each(|topic| self.reconfigure_topic(&image, topic));
+            image.topics().collect()
         } else {
-            let changed = changes.configs.iter().filter_map(|id| image.topic(*id));
-            changed.for_each(|topic| self.reconfigure_topic(&image, topic));
-        }
-    }
-
-    fn reconfigure_topic(self: &Rc<Self>, image: &Image, topic: &Topic) {
-        let mut configs = Map::default();
-        for (index, assignment) in topic.indexed() {
-            let id = TopicPartition { topic: topic.id, index };
+            changes.configs.iter().filter_map(|id| image.topic(*id)).collect()
+        };
+        for (count, (topic, id)) in partitions_of(topics).enumerate() {
             if let Some(partition) = self.partition(id) {
-                partition.configure(self.config_of(image, topic, &mut configs));
+                partition.configure(self.config_of(&image, topic, configs));
                 // `min.insync.replicas` may have changed as well.
-                partition.update_assignment(self, assignment);
+                if let Some(assignment) = topic.partition(id.index) {
+                    partition.update_assignment(self, assignment);
+                }
             } else if let Some(log) = self.store.log(id) {
-                let config = self.config_of(image, topic, &mut configs);
-                log.configure(settings::log_config(&config));
+                log.configure(settings::log_config(&self.config_of(&image, topic, configs)));
             }
+            self.world.yield_after(count).await;
         }
     }
 
-    /// Returns the topic's configuration, cached in `configs` so that its partitions share it.
+    /// Returns the topic's configuration. Topics with equal configs of their own share it.
     fn config_of(&self, image: &Image, topic: &Topic, configs: &mut Configs) -> Rc<TopicConfig> {
-        let resolve = || Rc::new(settings::topic_config(self, image, topic));
-        Rc::clone(configs.entry(topic.id).or_insert_with(resolve))
+        if let Some(config) = configs.get(&topic.configs) {
+            return Rc::clone(config);
+        }
+        let config = Rc::new(settings::topic_config(self, image, topic));
+        configs.insert(topic.configs.clone(), Rc::clone(&config));
+        config
     }
+}
+
+fn partitions_of(topics: Vec<&Rc<Topic>>) -> impl Iterator<Item = (&Topic, TopicPartition)> {
+    topics.into_iter().flat_map(|topic| {
+        topic.indexed().map(move |(index, _)| (&**topic, TopicPartition { topic: topic.id, index }))
+    })
 }

@@ -212,7 +212,9 @@ impl ControllerLink {
         let frame = Frame::parse(&bytes).map_err(|error| malformed(error.to_string()))?;
         let response =
             FollowResponse::read(&frame).map_err(|error| malformed(error.to_string()))?;
-        let update = tail.apply_response(response, frame.payload()).map_err(malformed)?;
+        let pause = async |count| shard.world.yield_after(count).await;
+        let update = tail.apply_response(response, frame.payload(), pause).await;
+        let update = update.map_err(malformed)?;
         Ok((update, tail::version(response.end)))
     }
 
@@ -240,6 +242,7 @@ impl ControllerLink {
             };
             self.persist_cluster_state(shard, &tail).await?;
             change_log::log_partition_changes(shard, next.records());
+            shard.world.yield_if_needed().await;
             new_replicas.apply(shard, tail.image(), next, Vec::new()).await?;
             self.set_applied(tail.image().version());
             self.confirm_metadata(shard);

@@ -134,10 +134,11 @@ impl InternalTopicHandler for Groups {
         self.contexts.resign(partition);
     }
 
-    /// Deletes the committed offsets of a deleted topic.
-    fn topic_deleted(&self, shard: &Shard, topic: &Topic) {
+    /// Deletes the committed offsets of deleted topics.
+    fn topics_deleted(&self, shard: &Shard, topics: &[Rc<Topic>]) {
+        let names = topics.iter().map(|topic| &*topic.name).collect();
         for context in self.contexts.all() {
-            expire::delete_topic_offsets(&context, shard, &topic.name);
+            expire::delete_topic_offsets(&context, shard, &names);
         }
     }
 

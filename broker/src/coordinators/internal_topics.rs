@@ -22,8 +22,8 @@ pub(crate) trait InternalTopicHandler {
     /// Called when this shard stops leading a partition of the internal topic.
     fn resign(&self, partition: PartitionIndex);
 
-    /// Called when any topic is deleted, to drop the state that refers to that topic.
-    fn topic_deleted(&self, _shard: &Shard, _topic: &Topic) {}
+    /// Called when topics are deleted, to drop the state that refers to them.
+    fn topics_deleted(&self, _shard: &Shard, _topics: &[Rc<Topic>]) {}
 
     /// Called when the broker shuts down, to fail the pending requests.
     fn stop(&self);

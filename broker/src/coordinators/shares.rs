@@ -15,7 +15,7 @@
 //! dropped when the last member has left and no record is in redelivery backoff.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -241,11 +241,12 @@ impl InternalTopicHandler for Shares {
         self.contexts.resign(partition);
     }
 
-    /// Deletes all share-partitions and stored states of a deleted topic.
-    fn topic_deleted(&self, shard: &Shard, topic: &Topic) {
-        self.partitions.borrow_mut().retain(|key, _| key.partition.topic != topic.id);
-        for shard_id in self.contexts.all() {
-            shard_id.forget_topic(shard, topic.id);
+    /// Deletes all share-partitions and stored states of deleted topics.
+    fn topics_deleted(&self, shard: &Shard, topics: &[Rc<Topic>]) {
+        let ids: BTreeSet<TopicId> = topics.iter().map(|topic| topic.id).collect();
+        self.partitions.borrow_mut().retain(|key, _| !ids.contains(&key.partition.topic));
+        for context in self.contexts.all() {
+            context.delete_where(shard, |topic| ids.contains(&topic));
         }
     }
 

@@ -78,6 +78,8 @@ pub(crate) struct Connection {
     unacknowledged: Cell<usize>,
     /// Notified when a response is queued or sent, or the connection closes.
     changed: Notify,
+    /// When the first byte of the oldest unhandled frame was read, or an earlier time.
+    pub(super) read_at: Cell<Nanos>,
     reading: Cell<bool>,
     sending: Cell<bool>,
     /// Whether no request other than ApiVersions has been handled yet.
@@ -205,6 +207,7 @@ pub(crate) async fn serve(shard: Rc<Shard>, stream: Stream, listener: Rc<Listene
         commits: Cell::new(0),
         unacknowledged: Cell::new(0),
         changed: Notify::new(),
+        read_at: Cell::new(Nanos::ZERO),
         reading: Cell::new(true),
         sending: Cell::new(true),
         is_unused: Cell::new(true),
@@ -237,10 +240,12 @@ impl Connection {
             if !self.sending.get() || self.shard.is_stopping() || self.client.is_cancelled() {
                 break CloseReason::Ended;
             }
+            let starts_frame = !receive_buffer.has_more();
             let read = receive_buffer.read(&self.shard.world, &mut receiver).await;
             read_at = self.on_read(read);
-            if read_at.is_none() {
-                break CloseReason::Ended;
+            let Some(now) = read_at else { break CloseReason::Ended };
+            if starts_frame {
+                self.read_at.set(now);
             }
         };
         if !matches!(reason, CloseReason::Ended | CloseReason::Reported) {
@@ -282,8 +287,12 @@ impl Connection {
             match receive_buffer.take(|bytes| self.frame_bytes(bytes))? {
                 NextFrame::Frame(frame) => {
                     self.registration.frame_ended();
-                    let arrived = read_at.take().unwrap_or_else(|| self.shard.world.now());
+                    let arrived = read_at.unwrap_or_else(|| self.shard.world.now());
                     self.handle_and_watch(frame, arrived, receive_buffer, receiver).await?;
+                    if read_at.take().is_some() {
+                        // The following frames began in the read that completed this one, or later.
+                        self.read_at.update(|earlier| earlier.max(arrived));
+                    }
                     self.wait_for_capacity().await;
                     self.throttle().await;
                     if arrived.since(self.shard.world.polled_at()) > PIPELINE_TIME_MAX {
@@ -361,8 +370,11 @@ impl Connection {
         if let Poll::Ready(outcome) = handled {
             return self.on_handled(outcome);
         }
+        let next_read_at = Cell::new(receive_buffer.has_more().then_some(self.read_at.get()));
         let mut listening = pin!(async {
-            while self.on_read(receive_buffer.read_ahead(receiver).await).is_some() {}
+            while let Some(now) = self.on_read(receive_buffer.read_ahead(receiver).await) {
+                next_read_at.update(|earlier| earlier.or(Some(now)));
+            }
             self.client.cancel();
             pending::<()>().await;
         });
@@ -381,6 +393,7 @@ impl Connection {
             handled
         })
         .await;
+        self.read_at.update(|earlier| next_read_at.get().unwrap_or(earlier));
         self.tracer.on_reader_blocked(shard.world.now());
         self.on_handled(outcome)
     }

@@ -111,8 +111,15 @@ pub(in crate::server) mod write_txn_markers;
 /// How often an unsupported request is logged for one client id, API and version.
 const UNSUPPORTED_LOG_INTERVAL: Duration = Duration::from_secs(60 * 60);
 const LOGGED_CLIENT_ID_BYTES_MAX: usize = 256;
-/// The largest request other than Produce. Handlers copy and compare its strings without yielding.
-const WITHOUT_RECORDS_BYTES_MAX: usize = 16 << 20;
+
+/// The largest request of an API other than Produce. Handlers copy and compare its strings without
+/// yielding. Those with the higher limit consist of numbers or of opaque bytes.
+const fn request_bytes_max(api: Api) -> usize {
+    match api {
+        Api::Fetch | Api::ShareFetch | Api::ShareAcknowledge | Api::SyncGroup => 16 << 20,
+        _ => 4 << 20,
+    }
+}
 
 /// Removes duplicate names, so that a small request that repeats a name cannot cause a huge
 /// response.
@@ -180,8 +187,8 @@ pub(crate) async fn handle(
                     Box::pin(shard.wait_for_deferred()).await;
                 }
                 shard.wait_for_capacity().await;
-            } else if frame.len() > WITHOUT_RECORDS_BYTES_MAX {
-                return RequestOutcome::reject("a request other than Produce exceeds 16 MiB");
+            } else if frame.len() > request_bytes_max(api) {
+                return RequestOutcome::reject("the request exceeds the size limit of its API");
             }
             let sasl_session = connection
                 .sasl_session
@@ -207,7 +214,8 @@ pub(crate) async fn handle(
                 // The request may have to wait for the transaction coordinator, and later requests
                 // must wait for it.
                 let authorizer = request.authorizer();
-                return Box::pin(produce::handle_transactional(request, authorizer, arrived)).await;
+                let read_at = connection.read_at.get();
+                return Box::pin(produce::handle_transactional(request, authorizer, read_at)).await;
             }
             if api == Api::Produce && produce::needs_preparation(&request) {
                 let authorizer = request.authorizer();

@@ -187,7 +187,7 @@ pub(crate) async fn handle(
     let client_quotas =
         if is_exempt || connection.is_broker() { None } else { connection.native_client_quotas() };
     let request = Request { connection, shard, bytes: &bytes, frame, authorizer, client_quotas };
-    match serve(&request, arrived).await {
+    match serve(&request).await {
         Ok(handled) => handled,
         Err(NativeError::Frame(error)) if error.is_fatal() => close(connection, &error),
         Err(fault) => {
@@ -202,7 +202,7 @@ fn close(connection: &Connection, error: &FrameError) -> RequestOutcome {
     RequestOutcome::reject("invalid frame")
 }
 
-async fn serve(request: &Request<'_>, arrived: Nanos) -> Result<RequestOutcome, NativeError> {
+async fn serve(request: &Request<'_>) -> Result<RequestOutcome, NativeError> {
     let kind = request.frame.kind();
     if kind != Kind::Hello && !request.connection.has_handshake.get() {
         return Err(NativeError::rejected(
@@ -237,7 +237,7 @@ async fn serve(request: &Request<'_>, arrived: Nanos) -> Result<RequestOutcome, 
                 Box::pin(request.shard.wait_for_deferred()).await;
             }
             request.shard.wait_for_capacity().await;
-            return produce::handle(request, arrived).await;
+            return produce::handle(request).await;
         }
         Kind::Fetch => return Ok(respond(fetch::handle(request).await?)),
         Kind::ReplicaFetch => return replica::handle(request),

@@ -12,10 +12,13 @@ use metadata::record::{BrokerState, Endpoint};
 use metadata::{Changes, Image, Record, Topic};
 use protocol::{BrokerId, ErrorCode, Offset, TopicPartition};
 use runtime::sync::Notify;
-use runtime::{Map, Nanos, ShardId};
+use runtime::{Map, Nanos, ShardId, World};
 
 use crate::shard::schema_ids::SchemaIds;
 use crate::shard::{Shard, settings};
+
+/// A longer metadata update is applied to a copy of the image, with yields.
+const RECORDS_PER_STEP: usize = 32;
 
 /// This broker's identity as advertised to clients.
 #[derive(Debug, Clone)]
@@ -120,30 +123,46 @@ impl View {
         Rc::clone(self.image.borrow().acls())
     }
 
-    /// Applies a metadata update and returns what changed.
-    pub(crate) fn advance(&self, now: Nanos, next: &MetadataChange) -> Result<Changes, ApplyError> {
-        let mut image = self.image.borrow_mut();
+    /// Applies a metadata update and returns what changed. Other tasks get the previous image until
+    /// the whole update is applied. Calls must not overlap.
+    pub(crate) async fn advance(
+        &self,
+        world: &World,
+        next: &MetadataChange,
+    ) -> Result<Changes, ApplyError> {
+        let before = self.image.borrow().version();
         let changes = match next {
+            MetadataChange::Records(records) if records.len() < RECORDS_PER_STEP => {
+                Rc::make_mut(&mut self.image.borrow_mut()).advance(records)?
+            }
             MetadataChange::Records(records) => {
-                let before = image.version();
-                if records.iter().any(|it| matches!(it, Record::TopicSoftDeleted { .. })) {
-                    self.last_topic_deletion.set(now);
+                let (mut image, mut changes) = (Image::clone(&self.image()), Changes::default());
+                for (count, record) in records.iter().enumerate() {
+                    image.advance_by(record, &mut changes)?;
+                    world.yield_after(count).await;
                 }
-                let changes = Rc::make_mut(&mut image).advance(records)?;
+                let replaced = self.image.replace(Rc::new(image));
+                assert_eq!(replaced.version(), before, "metadata updates must not overlap");
+                changes
+            }
+            MetadataChange::Image(version, records) => {
+                let next = Rc::new(Image::restore(*version, &**records)?);
+                Changes::between(&self.image.replace(Rc::clone(&next)), &next)
+            }
+        };
+        let (now, image) = (world.now(), self.image());
+        match next {
+            MetadataChange::Records(records) => {
                 debug_assert!(
                     records.is_empty() || image.version() > before,
                     "applying records must increase the metadata version"
                 );
-                changes
+                if records.iter().any(|it| matches!(it, Record::TopicSoftDeleted { .. })) {
+                    self.last_topic_deletion.set(now);
+                }
             }
-            MetadataChange::Image(version, records) => {
-                let next = Image::restore(*version, &**records)?;
-                let changes = Changes::between(&image, &next);
-                *image = Rc::new(next);
-                self.last_topic_deletion.set(now);
-                changes
-            }
-        };
+            MetadataChange::Image(..) => self.last_topic_deletion.set(now),
+        }
         self.has_quotas.set(!image.quotas().is_empty());
         self.schema_ids.update_topics(&image, &changes);
         let mut silent = self.silent.borrow_mut();

@@ -21,6 +21,9 @@ use crate::error::ClientError;
 const NAMED_MAX: usize = 5;
 /// How long before its expiry a certificate is reported: 14 days, as in the shipped alert rule.
 const CERTIFICATE_WARNING_MS: i64 = 14 * 86_400_000;
+/// The remedy for node certificates that are not valid, and for all that follows from them.
+const RENEW: &str = "first install valid certificates on those nodes, and then restart them \
+                     together; see docs/user/runbooks/rotate-certificates.md";
 
 /// The result of [`Admin::cluster_health`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -39,6 +42,9 @@ pub struct ClusterHealth {
     pub disks: BTreeMap<i32, DiskReport>,
     /// The state of the partitions.
     pub partitions: PartitionSummary,
+    /// The nodes, such as `broker 1`, that other nodes reject because of their certificates.
+    #[serde(skip)]
+    pub rejected_nodes: Vec<String>,
     /// The problems, the most severe first.
     pub problems: Vec<HealthProblem>,
 }
@@ -147,6 +153,7 @@ impl ClusterHealth {
             coordinators,
             brokers,
             partitions,
+            rejected_nodes: Vec::new(),
             problems: Vec::new(),
         };
         health.check_coordinators();
@@ -171,14 +178,22 @@ impl ClusterHealth {
     /// offline or below `min.insync.replicas`, or the coordinators would lose their majority. The
     /// list is empty if the node can be stopped safely.
     pub fn stop_blockers(&self, node: ClusterNode) -> Vec<String> {
-        if self.controller().is_none() {
-            return vec!["no controller is elected, so leadership cannot move".to_owned()];
-        }
         let (kind, id) = match node {
             ClusterNode::Broker(id) => ("broker", id),
             ClusterNode::Coordinator(id) => ("coordinator", id),
             ClusterNode::Both(id) => ("node", id),
         };
+        // Such nodes keep only the connections that they have, so they cannot take over.
+        let is_other = |name: &&String| name.split(' ').nth(1) != Some(&id.to_string());
+        if self.rejected_nodes.iter().any(|name| is_other(&name)) {
+            let nodes = self.rejected_nodes.join(", ");
+            return vec![format!(
+                "the certificates of these nodes are not valid: {nodes}; {RENEW}"
+            )];
+        }
+        if self.controller().is_none() {
+            return vec!["no controller is elected, so leadership cannot move".to_owned()];
+        }
         let (only_broker, only_coordinator) =
             (node == ClusterNode::Broker(id), node == ClusterNode::Coordinator(id));
         let broker = self.brokers.iter().find(|it| it.id == id && !only_coordinator);
@@ -301,6 +316,9 @@ impl ClusterHealth {
 
     fn check_certificate(&mut self, certificate: CertificateStatus) {
         let CertificateStatus { node, listener, expires_in_ms } = certificate;
+        if listener.is_none() && !matches!(expires_in_ms, Ok(0..)) {
+            self.add_rejected_node(&node);
+        }
         let (name, remedy) = match listener {
             Some(listener) => (
                 format!("the certificate of listener {listener} on {node}"),
@@ -332,6 +350,28 @@ impl ClusterHealth {
             }
         };
         self.add(severity, kind, message, remedy);
+        // Like a failed disk, an invalid certificate causes other problems.
+        self.problems
+            .sort_by_key(|it| (it.severity, it.kind != "disk", !it.kind.starts_with("cert")));
+    }
+
+    /// A node with an invalid certificate seems to be down, and to it all others do. Withdraws the
+    /// advice to remove nodes or to recover the quorum.
+    fn add_rejected_node(&mut self, node: &str) {
+        self.rejected_nodes.push(node.to_owned());
+        for problem in &mut self.problems {
+            if problem.kind == "no_controller" {
+                problem.message =
+                    "no broker can connect to a controller; the state shown here may \
+                                   be out of date"
+                        .to_owned();
+            }
+            if matches!(problem.kind, "no_controller" | "coordinator_down" | "broker_down") {
+                problem.remedy = "replace the invalid node certificates first; they make running \
+                                  nodes seem to be down"
+                    .to_owned();
+            }
+        }
     }
 
     fn add_disk(&mut self, id: i32, disk: DiskReport) {

@@ -1,13 +1,11 @@
 //! Handles CreateAcls and DeleteAcls.
 
-use metadata::acl::{ANY, Acl, AclFilter, AddressRange, CLUSTER, ResourceType};
+use metadata::acl::{ACLS_PER_REQUEST, ANY, Acl, AclFilter, AddressRange, CLUSTER, ResourceType};
 use metadata::record::Record;
 use protocol::ErrorCode;
 
 use super::{CommandError, Draft};
 
-/// The maximum number of ACLs that one request may create or delete, as in Kafka.
-pub const ACLS_PER_REQUEST: usize = 10_000;
 /// The maximum number of ACLs in a cluster. Every shard of every broker holds all of them.
 pub const ACLS_MAX: usize = 100_000;
 /// The maximum length of an ACL's name, principal or host, in bytes.
@@ -19,7 +17,7 @@ const REMOVED_BYTES_MAX: usize = 2 << 20;
 impl Draft<'_> {
     pub(super) fn create_acls(&mut self, acls: &[Acl]) -> Vec<Result<(), CommandError>> {
         if acls.len() > ACLS_PER_REQUEST {
-            return vec![Err(too_many()); acls.len()];
+            return vec![Err(CommandError::too_many_acls()); acls.len()];
         }
         acls.iter().map(|acl| self.create_acl(acl)).collect()
     }
@@ -49,7 +47,7 @@ impl Draft<'_> {
             count += found.len();
             bytes += found.iter().map(bytes_of).sum::<usize>();
             if count > ACLS_PER_REQUEST || bytes > REMOVED_BYTES_MAX {
-                return Err(too_many());
+                return Err(CommandError::too_many_acls());
             }
             found.iter().for_each(|acl| self.add_record(Record::AclRemoved(acl.clone())));
             Ok(found)
@@ -60,11 +58,6 @@ impl Draft<'_> {
 
 fn bytes_of(acl: &Acl) -> usize {
     32 + acl.name.len() + acl.entry.principal.len() + acl.entry.host.len()
-}
-
-fn too_many() -> CommandError {
-    let message = "Unable to perform excessively large batch operation.";
-    CommandError::new(ErrorCode::PolicyViolation, message)
 }
 
 fn check(acl: &Acl) -> Result<(), CommandError> {

@@ -3,7 +3,7 @@
 //! Only the controller decides to purge, and a broker removes a log only after that decision. A
 //! restorable topic therefore has all its committed records on the replicas in its ISR.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use metadata::image::{DeletedTopic, Image, Topic};
 use metadata::record::{
@@ -42,16 +42,25 @@ fn has_replica_on(image: &Image, topic: &Topic, wanted: impl Fn(DiskState) -> bo
 }
 
 impl Draft<'_> {
-    /// Deletes an existing topic, and keeps it restorable if possible.
-    pub(super) fn delete_topic(&mut self, id: TopicId, now_ms: i64) {
+    /// Returns when a topic last lost each former name, in Unix milliseconds.
+    pub(super) fn last_deletions(&self) -> BTreeMap<String, i64> {
+        let mut last = BTreeMap::new();
+        for (_, name, deleted_ms) in self.image.former_names() {
+            let known = last.entry(name.to_owned()).or_insert(deleted_ms);
+            *known = deleted_ms.max(*known);
+        }
+        last
+    }
+
+    /// Deletes an existing topic, and keeps it restorable if possible. `last_deletion_ms` is the
+    /// entry of [`Self::last_deletions`] for its name.
+    pub(super) fn delete_topic(&mut self, id: TopicId, now_ms: i64, last_deletion_ms: Option<i64>) {
         let retention_ms: i64 = self.controller.number(&self.image, RETENTION_MS).unwrap_or(0);
         let is_kept = self.image.topic(id).is_some_and(|topic| self.is_restorable(topic));
         self.add_record(if is_kept && retention_ms > 0 {
             let expires_ms = now_ms.saturating_add(retention_ms);
             // A restore by name takes the latest deletion, also if the clock has gone back.
-            let name = self.image.topic(id).map(|it| &*it.name);
-            let namesakes = self.image.former_names().filter(|(_, it, _)| Some(*it) == name);
-            let deleted_ms = namesakes.map(|(.., ms)| ms.saturating_add(1)).fold(now_ms, i64::max);
+            let deleted_ms = last_deletion_ms.map_or(now_ms, |ms| now_ms.max(ms.saturating_add(1)));
             Record::TopicSoftDeleted { topic: id, deleted_ms, expires_ms }
         } else {
             Record::TopicDeleted { topic: id }

@@ -212,6 +212,7 @@ impl Draft<'_> {
             None => ids.get(&topic.id).is_some_and(|&times| times > 1),
         };
         let enabled = self.controller.flag(&self.image, "delete.topic.enable");
+        let last_deletions = self.last_deletions();
         let mut results = Vec::with_capacity(topics.len());
         for topic in topics {
             let target = self.find_topic_to_delete(&topic);
@@ -235,7 +236,9 @@ impl Draft<'_> {
                         format!("Duplicate topic {what}."),
                     ))
                 } else {
-                    target.inspect(|(id, _)| self.delete_topic(*id, now_ms))
+                    target.inspect(|(id, name)| {
+                        self.delete_topic(*id, now_ms, last_deletions.get(name).copied());
+                    })
                 },
             );
         }

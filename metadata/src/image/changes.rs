@@ -118,11 +118,17 @@ impl Image {
     /// Fails at the first inconsistent record; the earlier records remain applied.
     pub fn advance(&mut self, records: &[Record]) -> Result<Changes, ApplyError> {
         let mut changes = Changes::default();
-        for record in records {
-            changes.note(self, record);
-            self.apply(record)?;
-        }
+        records.iter().try_for_each(|record| self.advance_by(record, &mut changes))?;
         Ok(changes)
+    }
+
+    /// Applies the next record and adds its changes to those of the records before it.
+    ///
+    /// # Errors
+    /// Fails if the record is inconsistent with the image.
+    pub fn advance_by(&mut self, record: &Record, changes: &mut Changes) -> Result<(), ApplyError> {
+        changes.note(self, record);
+        self.apply(record)
     }
 }
 

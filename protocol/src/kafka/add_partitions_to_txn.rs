@@ -10,7 +10,7 @@ crate::message! {
     /// The AddPartitionsToTxn request. Versions before 4 carry a single transaction.
     struct AddPartitionsToTxnRequest<'a> {
         /// The transactions.
-        transactions: Vec<AddPartitionsToTxnTransaction<'a>>, in 4.., capped Groups;
+        transactions: Vec<AddPartitionsToTxnTransaction<'a>>, in 4.., capped Entities;
         /// The transactional id.
         v3_and_below_transactional_id: &'a str, in 0..=3;
         /// The producer id.
@@ -51,7 +51,7 @@ crate::message! {
         /// The top-level error code, or `NONE` on success.
         error_code: ErrorCode, in 4.., else ignored;
         /// One entry for each transaction.
-        results_by_transaction: Vec<AddPartitionsToTxnResult<'a>>, in 4.., capped Groups;
+        results_by_transaction: Vec<AddPartitionsToTxnResult<'a>>, in 4.., capped Entities;
         /// The per-topic results of the single transaction.
         results_by_topic_v3_and_below: Vec<AddPartitionsToTxnTopicResult<'a>>, in 0..=3, capped Topics;
     }

@@ -8,7 +8,7 @@ crate::message! {
     /// The AlterClientQuotas request.
     struct AlterClientQuotasRequest<'a> {
         /// One entry for each quota entity.
-        entries: Vec<EntryData<'a>>, in 0..;
+        entries: Vec<EntryData<'a>>, in 0.., capped Entities;
         /// Whether to validate the request without applying it.
         validate_only: bool, in 0..;
     }
@@ -16,9 +16,9 @@ crate::message! {
     /// The quota changes for one entity.
     struct EntryData<'a> {
         /// The components that identify the entity.
-        entity: Vec<EntityData<'a>>, in 0..;
+        entity: Vec<EntityData<'a>>, in 0.., capped Entities;
         /// One entry for each quota.
-        ops: Vec<OpData<'a>>, in 0..;
+        ops: Vec<OpData<'a>>, in 0.., capped Entities;
     }
 
     /// One component of a quota entity.

@@ -20,7 +20,7 @@ crate::message! {
         /// The topic name.
         name: &'a str, in 0..;
         /// One entry for each partition.
-        partitions: Vec<ReassignablePartition>, in 0.., capped Partitions;
+        partitions: Vec<ReassignablePartition>, in 0.., capped RecordPartitions;
     }
 
     /// One partition in the AlterPartitionReassignments request.

@@ -8,9 +8,9 @@ crate::message! {
     /// The AlterUserScramCredentials request.
     struct AlterUserScramCredentialsRequest<'a> {
         /// The credentials to delete.
-        deletions: Vec<ScramCredentialDeletion<'a>>, in 0..;
+        deletions: Vec<ScramCredentialDeletion<'a>>, in 0.., capped Entities;
         /// The credentials to create or update.
-        upsertions: Vec<ScramCredentialUpsertion<'a>>, in 0..;
+        upsertions: Vec<ScramCredentialUpsertion<'a>>, in 0.., capped Entities;
     }
 
     /// A credential to delete.

@@ -9,7 +9,7 @@ crate::message! {
     /// The ConsumerGroupDescribe request.
     struct ConsumerGroupDescribeRequest<'a> {
         /// The group ids.
-        group_ids: Vec<&'a str>, in 0.., capped Groups;
+        group_ids: Vec<&'a str>, in 0.., capped Entities;
         /// Whether to include the client's authorized operations for each group.
         include_authorized_operations: bool, in 0..;
     }
@@ -20,7 +20,7 @@ crate::message! {
         /// milliseconds.
         throttle_time_ms: i32, in 0..;
         /// One entry for each group.
-        groups: Vec<ConsumerGroupDescribed<'a>>, in 0.., capped Groups;
+        groups: Vec<ConsumerGroupDescribed<'a>>, in 0.., capped Entities;
     }
 
     /// One group in the ConsumerGroupDescribe response.

@@ -8,7 +8,7 @@ crate::message! {
     /// The DeleteGroups request.
     struct DeleteGroupsRequest<'a> {
         /// The group ids.
-        groups_names: Vec<&'a str>, in 0.., capped Groups;
+        groups_names: Vec<&'a str>, in 0.., capped Entities;
     }
 
     /// The DeleteGroups response.
@@ -17,7 +17,7 @@ crate::message! {
         /// milliseconds.
         throttle_time_ms: i32, in 0..;
         /// One entry for each group.
-        results: Vec<DeletableGroupResult<'a>>, in 0.., capped Groups;
+        results: Vec<DeletableGroupResult<'a>>, in 0.., capped Entities;
     }
 
     /// One group in the DeleteGroups response.

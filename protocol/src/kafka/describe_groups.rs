@@ -9,7 +9,7 @@ crate::message! {
     /// The DescribeGroups request.
     struct DescribeGroupsRequest<'a> {
         /// The group ids.
-        groups: Vec<&'a str>, in 0.., capped Groups;
+        groups: Vec<&'a str>, in 0.., capped Entities;
         /// Whether to include the client's authorized operations for each group.
         include_authorized_operations: bool, in 3..;
     }
@@ -20,7 +20,7 @@ crate::message! {
         /// milliseconds.
         throttle_time_ms: i32, in 1.., else ignored;
         /// One entry for each group.
-        groups: Vec<DescribedGroup<'a>>, in 0.., capped Groups;
+        groups: Vec<DescribedGroup<'a>>, in 0.., capped Entities;
     }
 
     /// One group in the DescribeGroups response.

@@ -13,7 +13,7 @@ crate::message! {
     /// The DescribeShareGroupOffsets request.
     struct DescribeShareGroupOffsetsRequest<'a> {
         /// One entry for each group.
-        groups: Vec<ShareOffsetsGroup<'a>>, in 0.., capped Groups;
+        groups: Vec<ShareOffsetsGroup<'a>>, in 0.., capped Entities;
     } tagged {
         /// Whether to also report in-flight records.
         10_000 => with_work: bool, in 0..;
@@ -44,7 +44,7 @@ crate::message! {
         /// milliseconds.
         throttle_time_ms: i32, in 0..;
         /// One entry for each group.
-        groups: Vec<ShareOffsetsGroupResponse<'a>>, in 0.., capped Groups;
+        groups: Vec<ShareOffsetsGroupResponse<'a>>, in 0.., capped Entities;
     }
 
     /// One group in the DescribeShareGroupOffsets response.

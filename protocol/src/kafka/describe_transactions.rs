@@ -8,7 +8,7 @@ crate::message! {
     /// The DescribeTransactions request.
     struct DescribeTransactionsRequest<'a> {
         /// The transactional ids to describe.
-        transactional_ids: Vec<&'a str>, in 0.., capped Groups;
+        transactional_ids: Vec<&'a str>, in 0.., capped Entities;
     }
 
     /// The DescribeTransactions response.
@@ -17,7 +17,7 @@ crate::message! {
         /// milliseconds.
         throttle_time_ms: i32, in 0..;
         /// One entry for each transactional id.
-        transaction_states: Vec<TransactionState<'a>>, in 0.., capped Groups;
+        transaction_states: Vec<TransactionState<'a>>, in 0.., capped Entities;
     }
 
     /// One transactional id.

@@ -8,7 +8,7 @@ crate::message! {
     /// The DescribeUserScramCredentials request.
     struct DescribeUserScramCredentialsRequest<'a> {
         /// The users; all of them if there is no list, or an empty one.
-        users: Option<Vec<UserName<'a>>>, in 0..;
+        users: Option<Vec<UserName<'a>>>, in 0.., capped Entities;
     }
 
     /// One user in the DescribeUserScramCredentials request.

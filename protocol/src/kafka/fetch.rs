@@ -55,7 +55,7 @@ crate::message! {
         /// The topic id.
         topic_id: TopicId, in 13.., else ignored;
         /// One entry for each partition.
-        partitions: Vec<FetchPartition>, in 0.., capped Partitions;
+        partitions: Vec<FetchPartition>, in 0.., capped RecordPartitions;
     }
 
     /// One partition to read.

@@ -13,7 +13,7 @@ crate::message! {
         /// What the keys are: 0 groups, 1 transactional ids, 2 share partitions.
         key_type: i8, in 1..;
         /// The keys, since version 4.
-        coordinator_keys: Vec<&'a str>, in 4.., capped Groups;
+        coordinator_keys: Vec<&'a str>, in 4.., capped Entities;
     }
 
     /// The FindCoordinator response.
@@ -32,7 +32,7 @@ crate::message! {
         /// The broker's port.
         port: i32, in 0..=3;
         /// One entry for each key, since version 4.
-        coordinators: Vec<Coordinator<'a>>, in 4.., capped Groups;
+        coordinators: Vec<Coordinator<'a>>, in 4.., capped Entities;
     }
 
     /// The coordinator for one key.

@@ -13,7 +13,7 @@ crate::message! {
         /// The member id.
         member_id: &'a str, in 0..=2;
         /// The members, since version 3.
-        members: Vec<MemberIdentity<'a>>, in 3..;
+        members: Vec<MemberIdentity<'a>>, in 3.., capped Entities;
     }
 
     /// One leaving member.

@@ -22,7 +22,7 @@ crate::message! {
         /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
         /// One entry for each group.
-        groups: Vec<ListedGroup<'a>>, in 0.., capped Groups;
+        groups: Vec<ListedGroup<'a>>, in 0.., capped Entities;
     }
 
     /// One group in the ListGroups response.

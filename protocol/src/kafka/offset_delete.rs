@@ -18,7 +18,7 @@ crate::message! {
         /// The topic name.
         name: &'a str, in 0..;
         /// One entry for each partition.
-        partitions: Vec<OffsetDeleteRequestPartition>, in 0.., capped Partitions;
+        partitions: Vec<OffsetDeleteRequestPartition>, in 0.., capped RecordPartitions;
     }
 
     /// One partition in the OffsetDelete request.

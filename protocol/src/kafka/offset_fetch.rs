@@ -15,7 +15,7 @@ crate::message! {
         /// One entry for each topic, or null for all.
         topics: Option<Vec<OffsetFetchRequestTopic<'a>>>, in 0..=7, nullable 2..=7, capped Topics;
         /// One entry for each group, since version 8.
-        groups: Vec<OffsetFetchRequestGroup<'a>>, in 8.., capped Groups;
+        groups: Vec<OffsetFetchRequestGroup<'a>>, in 8.., capped Entities;
         /// Whether pending transactional offset commits cause an error instead of being ignored.
         require_stable: bool, in 7..;
     }
@@ -60,7 +60,7 @@ crate::message! {
         /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 2..=7, else ignored;
         /// One entry for each group, since version 8.
-        groups: Vec<OffsetFetchResponseGroup<'a>>, in 8.., capped Groups;
+        groups: Vec<OffsetFetchResponseGroup<'a>>, in 8.., capped Entities;
     }
 
     /// One topic in the OffsetFetch response.

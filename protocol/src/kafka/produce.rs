@@ -32,7 +32,7 @@ crate::message! {
         /// The topic id.
         topic_id: TopicId, in 13.., else ignored;
         /// One entry for each partition.
-        partition_data: Vec<PartitionProduceData<'a>>, in 0.., capped Partitions;
+        partition_data: Vec<PartitionProduceData<'a>>, in 0.., capped RecordPartitions;
     }
 
     /// One partition's batch, still as the bytes that the client sent.

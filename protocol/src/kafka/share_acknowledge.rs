@@ -26,7 +26,7 @@ crate::message! {
         /// The topic id.
         topic_id: TopicId, in 0..;
         /// One entry for each partition.
-        partitions: Vec<AcknowledgePartition>, in 0.., capped Partitions;
+        partitions: Vec<AcknowledgePartition>, in 0.., capped RecordPartitions;
     }
 
     /// One partition in the ShareAcknowledge request.

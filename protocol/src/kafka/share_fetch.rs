@@ -42,7 +42,7 @@ crate::message! {
         /// The topic id.
         topic_id: TopicId, in 0..;
         /// One entry for each partition.
-        partitions: Vec<ShareFetchPartition>, in 0.., capped Partitions;
+        partitions: Vec<ShareFetchPartition>, in 0.., capped RecordPartitions;
     }
 
     /// One partition to read.

@@ -10,7 +10,7 @@ crate::message! {
     /// The ShareGroupDescribe request.
     struct ShareGroupDescribeRequest<'a> {
         /// The group ids.
-        group_ids: Vec<&'a str>, in 0.., capped Groups;
+        group_ids: Vec<&'a str>, in 0.., capped Entities;
         /// Whether to include the client's authorized operations for each group.
         include_authorized_operations: bool, in 0..;
     } tagged {
@@ -25,7 +25,7 @@ crate::message! {
         /// milliseconds.
         throttle_time_ms: i32, in 0..;
         /// One entry for each group.
-        groups: Vec<ShareGroupDescribed<'a>>, in 0.., capped Groups;
+        groups: Vec<ShareGroupDescribed<'a>>, in 0.., capped Entities;
     }
 
     /// One group in the ShareGroupDescribe response.

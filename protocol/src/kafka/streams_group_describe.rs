@@ -13,7 +13,7 @@ crate::message! {
     /// The StreamsGroupDescribe request.
     struct StreamsGroupDescribeRequest<'a> {
         /// The group ids.
-        group_ids: Vec<&'a str>, in 0.., capped Groups;
+        group_ids: Vec<&'a str>, in 0.., capped Entities;
         /// Whether to include the client's authorized operations for each group.
         include_authorized_operations: bool, in 0..;
         /// Whether to send the topology's description.
@@ -26,7 +26,7 @@ crate::message! {
         /// milliseconds.
         throttle_time_ms: i32, in 0..;
         /// One entry for each group.
-        groups: Vec<StreamsGroupDescribed<'a>>, in 0.., capped Groups;
+        groups: Vec<StreamsGroupDescribed<'a>>, in 0.., capped Entities;
     }
 
     /// One group in the StreamsGroupDescribe response.

@@ -50,7 +50,7 @@ crate::message! {
         /// The topology epoch.
         epoch: i32, in 0..;
         /// The subtopologies. Each runs as one task per partition of its source topics.
-        subtopologies: Vec<Subtopology<'a>>, in 0..;
+        subtopologies: Vec<Subtopology<'a>>, in 0.., capped Entities;
     }
 
     /// A subtopology, connected to the rest of the application only through topics.

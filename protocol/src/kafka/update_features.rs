@@ -11,7 +11,7 @@ crate::message! {
         /// How long the change may take, in milliseconds.
         timeout_ms: i32 = 60000, in 0..;
         /// One entry for each feature.
-        feature_updates: Vec<FeatureUpdateKey<'a>>, in 0..;
+        feature_updates: Vec<FeatureUpdateKey<'a>>, in 0.., capped Entities;
         /// Whether to validate the request without applying it.
         validate_only: bool, in 1..;
     }

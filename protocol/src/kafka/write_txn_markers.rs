@@ -10,7 +10,7 @@ crate::message! {
     /// The WriteTxnMarkers request.
     struct WriteTxnMarkersRequest<'a> {
         /// One entry for each transaction.
-        markers: Vec<WritableTxnMarker<'a>>, in 1.., capped Groups;
+        markers: Vec<WritableTxnMarker<'a>>, in 1.., capped Entities;
     }
 
     /// The result of one transaction and the partitions it wrote to.
@@ -40,7 +40,7 @@ crate::message! {
     /// The WriteTxnMarkers response.
     struct WriteTxnMarkersResponse<'a> {
         /// One entry for each transaction.
-        markers: Vec<WritableTxnMarkerResult<'a>>, in 1.., capped Groups;
+        markers: Vec<WritableTxnMarkerResult<'a>>, in 1.., capped Entities;
     }
 
     /// One transaction in the WriteTxnMarkers response.

@@ -41,7 +41,12 @@ fn array_claim_is_checked_against_input_limits_and_budget() {
     );
 
     // Limits are for the whole message: two arrays share one.
-    for (cap, max) in [(Cap::Topics, 10_000), (Cap::Partitions, 100_000), (Cap::Groups, 1_000)] {
+    for (cap, max) in [
+        (Cap::Topics, 10_000),
+        (Cap::Partitions, 100_000),
+        (Cap::RecordPartitions, 25_000),
+        (Cap::Entities, 10_000),
+    ] {
         let mut from = Reader::request(&bytes);
         from.cap_next(cap);
         assert_eq!(from.claim(max - 1, 1, 0), Ok(()));

@@ -367,7 +367,7 @@ impl InterBrokerTls {
         config.send_tls13_tickets = 0;
         let trust = Trust::new(authority, Some((chain, key)))?;
         Ok(Self {
-            identity: Identity(Arc::new(config), leaf_validity(&certificates(chain)?)?),
+            identity: Identity(Arc::new(config), chain_validity(&certificates(chain)?)?),
             trust: Trust { name: Some(MEMBER), ..trust },
             nodes: AllowedNodes::of(certificates(chain)?.first()),
         })
@@ -391,6 +391,12 @@ fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
 fn leaf_validity(chain: &[CertificateDer<'_>]) -> Result<Validity, String> {
     let validity = chain.first().and_then(|leaf| Validity::of(leaf));
     validity.ok_or_else(|| "the certificate has no readable validity period".to_owned())
+}
+
+/// The validity of the certificate that expires first. Other nodes need every one of the chain.
+fn chain_validity(chain: &[CertificateDer<'_>]) -> Result<Validity, String> {
+    let (leaf, issuers) = (leaf_validity(chain)?, chain.iter().filter_map(|it| Validity::of(it)));
+    Ok(issuers.fold(leaf, |first, it| std::cmp::min_by_key(first, it, Validity::not_after_ms)))
 }
 
 fn revocation_lists(pem: &[u8]) -> Result<Vec<CertificateRevocationListDer<'static>>, String> {

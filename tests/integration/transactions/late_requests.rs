@@ -174,3 +174,61 @@ fn batch_that_waited_in_the_broker_during_an_abort_is_not_committed_later() {
     assert_eq!(producer.end(true), ErrorCode::None);
     assert_eq!(settled(&mut server.connect()).values.len(), 0, "both records were aborted");
 }
+
+#[test]
+fn batch_that_waited_behind_another_request_during_an_abort_is_rejected() {
+    if is_apache_kafka() {
+        return;
+    }
+    // The broker reads only the beginning of the larger batch before the abort.
+    for (bytes, commits_meanwhile) in [(10, false), (20_000, false), (10, true)] {
+        assert_late_batch_is_rejected(bytes, commits_meanwhile);
+    }
+}
+
+fn assert_late_batch_is_rejected(bytes: usize, commits_meanwhile: bool) {
+    let server = Server::start(&["--shards", "1"]);
+    for topic in ["t", "empty"] {
+        assert_eq!(server.connect().create(topic, 1, &[]), ErrorCode::None);
+    }
+    let mut producer = Producer::begin(&server, "a", TxnVersion::V1, 60_000);
+    assert_eq!(producer.send("1"), ErrorCode::None);
+    let mut builder = BatchBuilder::new(Compression::None);
+    let (id, epoch) = (ProducerId::new(producer.producer), ProducerEpoch::new(producer.epoch));
+    builder.set_producer(id.unwrap(), epoch.unwrap(), producer.sequence).set_transactional();
+    builder.append(None, Some(&vec![b'x'; bytes]), &[], now_ms()).unwrap();
+    let records = builder.take(Vec::new()).unwrap();
+
+    let partitions = vec![FetchPartition { partition_max_bytes: 1 << 20, ..Default::default() }];
+    let topics = vec![FetchTopic { topic: "empty", partitions, ..FetchTopic::default() }];
+    let wait = FetchRequest {
+        replica_id: -1,
+        min_bytes: 1,
+        max_wait_ms: 60_000,
+        topics,
+        ..Default::default()
+    };
+    let mut late = server.connect();
+    let fetch = late.send(Api::Fetch, 11, &wait);
+    let request =
+        ProduceRequest { transactional_id: Some("a"), ..produce_request("t", 0, &records) };
+    let produce = late.send(Api::Produce, 10, &request);
+    until("the fetch waits", || server.plan.metric("corelog_fetch_waits_total").unwrap() > 0.0);
+    assert_eq!(producer.end(false), ErrorCode::None);
+    assert_eq!(with_retries(|| producer.add()), ErrorCode::None);
+    if commits_meanwhile {
+        assert_eq!(producer.end(true), ErrorCode::None);
+        assert_eq!(with_retries(|| producer.add()), ErrorCode::None);
+    }
+    // A later read from the connection must not make the batch look recent.
+    let _pending = late.send(Api::Fetch, 11, &wait);
+    server.connect().create("other", 1, &[]);
+
+    let record = crate::wire::batch(&[now_ms()]);
+    server.connect().call(Api::Produce, 12, &produce_request("empty", 0, &record));
+    late.receive(fetch);
+    let response = late.receive(produce);
+    let code =
+        response.read::<ProduceResponse<'_>>().responses[0].partition_responses[0].error_code;
+    assert_eq!(code, ErrorCode::NotEnoughReplicas);
+}

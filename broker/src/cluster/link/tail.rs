@@ -3,7 +3,7 @@
 
 use metadata::snapshot::SnapshotReader;
 use metadata::{Image, Record, log};
-use protocol::batch::RawBatch;
+use protocol::batch::{CheckedBatch, RawBatch};
 use protocol::native::cluster::{FollowResponse, SnapshotPart};
 use protocol::{BrokerId, Offset};
 
@@ -58,26 +58,32 @@ impl MetadataTail {
         }
     }
 
-    /// Applies a fetch response and the batches in its payload.
+    /// Applies a fetch response and the batches in its payload. Awaits `pause` after each new
+    /// record, with the number of those so far.
     ///
     /// # Errors
     /// Fails if the payload is invalid or does not continue the current image. The caller then
     /// fetches again.
-    pub(super) fn apply_response(
+    pub(super) async fn apply_response(
         &mut self,
         response: FollowResponse,
         payload: &[u8],
+        pause: impl AsyncFn(usize),
     ) -> Result<MetadataUpdate, String> {
         match response.snapshot {
             Some(part) => self.apply_snapshot_part(response.end, part, payload),
-            None => self.apply_records(payload),
+            None => self.apply_records(payload, pause).await,
         }
     }
 
-    fn apply_records(&mut self, payload: &[u8]) -> Result<MetadataUpdate, String> {
+    async fn apply_records(
+        &mut self,
+        payload: &[u8],
+        pause: impl AsyncFn(usize),
+    ) -> Result<MetadataUpdate, String> {
         let mut image = self.image.clone();
         let mut new_records = Vec::new();
-        for_each_batch(payload, |batch| {
+        for batch in split_batches(payload)? {
             let begins = batch.base_offset();
             if begins > image.version() {
                 return Err(format!("metadata records {}..{begins} are missing", image.version()));
@@ -87,9 +93,9 @@ impl MetadataTail {
             for record in records.into_iter().skip(known) {
                 image.apply(&record).map_err(|error| error.to_string())?;
                 new_records.push(record);
+                pause(new_records.len()).await;
             }
-            Ok(())
-        })?;
+        }
         self.image = image;
         Ok(if new_records.is_empty() {
             MetadataUpdate::Nothing
@@ -117,10 +123,10 @@ impl MetadataTail {
                 return Err("the metadata snapshot does not start at its first batch".to_owned());
             }
         };
-        for_each_batch(payload, |batch| {
+        for batch in split_batches(payload)? {
             reading.batches += 1;
-            reading.reader.take(&batch).map_err(|error| error.to_string())
-        })?;
+            reading.reader.take(&batch).map_err(|error| error.to_string())?;
+        }
         if reading.batches < part.total {
             self.part = Some(reading);
             return Ok(MetadataUpdate::Nothing);
@@ -133,16 +139,14 @@ impl MetadataTail {
     }
 }
 
-fn for_each_batch(
-    mut payload: &[u8],
-    mut take: impl FnMut(protocol::batch::CheckedBatch<'_>) -> Result<(), String>,
-) -> Result<(), String> {
+fn split_batches(mut payload: &[u8]) -> Result<Vec<CheckedBatch<'_>>, String> {
+    let mut batches = Vec::new();
     while !payload.is_empty() {
         let (batch, rest) = RawBatch::split_first(payload).map_err(|error| error.to_string())?;
-        take(batch.check().map_err(|error| error.to_string())?)?;
+        batches.push(batch.check().map_err(|error| error.to_string())?);
         payload = rest;
     }
-    Ok(())
+    Ok(batches)
 }
 
 /// Converts a metadata version from its wire representation.

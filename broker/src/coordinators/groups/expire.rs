@@ -118,8 +118,8 @@ fn due_partitions(
     group: &Group,
     due: impl Fn(&str, &OffsetAndMetadata) -> bool,
 ) -> Vec<NamedPartition> {
-    let is_due = |((topic, index), one): &(NamedPartition, &OffsetAndMetadata)| {
-        due(topic, one) && !group.offsets.is_pending(topic, *index)
+    let is_due = |(partition, one): &(NamedPartition, &OffsetAndMetadata)| {
+        due(&partition.0, one) && !group.offsets.is_pending(partition)
     };
     group.offsets.partitions().filter(is_due).map(|(at, _)| at).collect()
 }
@@ -205,14 +205,19 @@ fn offset_tombstones(id: &str, partitions: &[NamedPartition]) -> Records {
     records
 }
 
-/// Deletes the offsets of a deleted topic, so that they do not apply to a new topic with the same
+/// Deletes the offsets of deleted topics, so that they do not apply to a new topic with the same
 /// name.
-pub(super) fn delete_topic_offsets(context: &GroupPartition, shard: &Shard, name: &str) {
+pub(super) fn delete_topic_offsets(
+    context: &GroupPartition,
+    shard: &Shard,
+    names: &BTreeSet<&str>,
+) {
     forget_in_each_group(context, shard, |offsets| {
-        let mut partitions = offsets.matching(|topic, _| topic == name);
-        partitions
-            .extend(offsets.pending_partitions().filter(|(topic, _)| **topic == *name).cloned());
-        partitions
+        let deleted = offsets.all().filter(|(topic, _)| names.contains(&***topic));
+        let committed = deleted
+            .flat_map(|(topic, partitions)| partitions.keys().map(|it| (Rc::clone(topic), *it)));
+        let pending = offsets.pending_partitions().filter(|(topic, _)| names.contains(&**topic));
+        committed.chain(pending.cloned()).collect()
     });
 }
 
@@ -225,6 +230,9 @@ pub(super) fn forget_where(
     forget_in_each_group(context, shard, |offsets| offsets.matching(&matches));
 }
 
+/// Even with the longest group id, a batch of this many tombstones fits into a replication frame.
+pub(super) const TOMBSTONES_PER_WRITE: usize = 256;
+
 fn forget_in_each_group(
     context: &GroupPartition,
     shard: &Shard,
@@ -235,7 +243,9 @@ fn forget_in_each_group(
     let selected: Vec<_> = selected.filter(|(_, partitions)| !partitions.is_empty()).collect();
     drop(groups);
     for (id, partitions) in selected {
-        tombstone_offsets(context, shard, &id, Vec::from_iter(partitions), None);
+        for chunk in Vec::from_iter(partitions).chunks(TOMBSTONES_PER_WRITE) {
+            tombstone_offsets(context, shard, &id, chunk.to_vec(), None);
+        }
     }
 }
 

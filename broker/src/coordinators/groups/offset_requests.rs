@@ -46,13 +46,18 @@ pub(crate) struct CommitOffsets {
 
 /// Maximum time by which the group's quota may delay a commit response.
 const THROTTLED_MAX: Duration = Duration::from_secs(10);
+/// A commit is written and applied in one step, so its size is limited: to about 30,000 offsets,
+/// or fewer with long names. Kafka's limit, one batch of 1 MiB, is lower.
+const COMMIT_COST_MAX: usize = 8 << 20;
+/// The cost of an offset besides its group and topic names, in bytes.
+const OFFSET_COST: usize = 256;
 
 /// Commits offsets, and returns once they are replicated. The result is the time for which the
 /// group's quota throttled the response.
 ///
 /// # Errors
-/// The member is not valid, the group coordinator is not available on this broker, or the write
-/// failed. No offset takes effect.
+/// The member is not valid, the commit is too large, the group coordinator is not available on this
+/// broker, or the write failed. No offset takes effect.
 pub(crate) async fn commit(
     shard: &Rc<Shard>,
     commit: Box<CommitOffsets>,
@@ -95,7 +100,15 @@ fn queue(
     let expire_ms =
         commit.retention_ms.and_then(|retention_ms| commit_ms.checked_add(retention_ms));
     let mut records = Records::default();
-    let mut changes = Vec::with_capacity(commit.topics.iter().map(|it| it.partitions.len()).sum());
+    let (mut count, mut cost) = (0, 0);
+    for TopicOffsets { topic, partitions, .. } in &commit.topics {
+        count += partitions.len();
+        cost += partitions.len() * (OFFSET_COST + id.len() + topic.len());
+    }
+    if cost > COMMIT_COST_MAX {
+        return Err(ErrorCode::InvalidCommitOffsetSize);
+    }
+    let mut changes = Vec::with_capacity(count);
     for TopicOffsets { topic, topic_id, partitions } in commit.topics {
         let topic: Rc<str> = Rc::from(topic);
         for (partition, offset, leader_epoch, metadata) in partitions {
@@ -356,9 +369,13 @@ pub(crate) async fn delete_offsets(
                 to_delete.extend(known.map(|index| (Rc::clone(&topic), *index)));
             }
         }
-        if !to_delete.is_empty() {
+        let (id, mut responses) = (Rc::from(id), Vec::new());
+        for chunk in to_delete.chunks(expire::TOMBSTONES_PER_WRITE) {
             let (done, response) = oneshot();
-            expire::tombstone_offsets(&context, &owner_shard, &Rc::from(id), to_delete, Some(done));
+            expire::tombstone_offsets(&context, &owner_shard, &id, chunk.to_vec(), Some(done));
+            responses.push(response);
+        }
+        for response in responses {
             response.await.map_err(|_closed| ErrorCode::NotCoordinator)??;
         }
         Ok(codes)

@@ -147,9 +147,9 @@ impl Offsets {
     }
 
     /// Whether an open transaction may still change the partition's offset.
-    pub(crate) fn is_pending(&self, topic: &str, partition: i32) -> bool {
-        self.pending_partitions()
-            .any(|(its_topic, index)| **its_topic == *topic && *index == partition)
+    pub(crate) fn is_pending(&self, partition: &NamedPartition) -> bool {
+        self.in_flight.contains_key(partition)
+            || self.pending.values().any(|it| it.contains_key(partition))
     }
 
     /// Iterates over the partitions with an offset in an open transaction, including offsets whose

@@ -376,7 +376,7 @@ async fn load_here(
         let share = shard.shares.get_or_open(shard, &key);
         Some(share.map(|share| (share.register(shard, member), share)))
     };
-    let mut found: Vec<_> = partitions.iter().map(find).collect();
+    let mut found = shard.world.collect(partitions.iter().map(find)).await;
     for (id, share) in partitions.iter().zip(&mut found) {
         if let Some(Ok((true, checked))) = share
             && checked.until_written().await.is_err()
@@ -395,6 +395,7 @@ async fn load_here(
             Some(Err(code)) => FetchedSharePartition::error(code),
         };
         parts.push(part);
+        shard.world.yield_after(parts.len()).await;
     }
     parts
 }

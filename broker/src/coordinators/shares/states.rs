@@ -396,12 +396,8 @@ impl ShareCoordinatorPartition {
         }
     }
 
-    /// Deletes all states of a deleted topic.
-    pub(crate) fn forget_topic(&self, shard: &Shard, topic: TopicId) {
-        self.delete_where(shard, |one| one == topic);
-    }
-
-    fn delete_where(&self, shard: &Shard, is_deleted: impl Fn(TopicId) -> bool) {
+    /// Deletes the states of the topics for which `is_deleted` is true.
+    pub(crate) fn delete_where(&self, shard: &Shard, is_deleted: impl Fn(TopicId) -> bool) {
         let states = self.machine.states.borrow();
         let gone: Vec<SharePartitionKey> =
             states.keys().filter(|key| is_deleted(key.partition.topic)).cloned().collect();

@@ -35,6 +35,8 @@ const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(1);
 const REPORT_AFTER: Duration = Duration::from_secs(30);
 /// Timeout for replicating a marker in one attempt.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// A leader rejects a request with more topics, and each marker may be for another topic.
+const MARKERS_PER_REQUEST: usize = protocol::reader::Limits::REQUEST.topics as usize;
 
 /// The result of writing one marker.
 type Outcome = Result<(), ErrorCode>;
@@ -118,7 +120,9 @@ async fn write_once(
             None => deleted.push((slot, id)),
         }
     }
-    let groups = by_leader.into_iter().map(|(leader, parts)| (Some(leader), parts));
+    let groups = by_leader.iter().flat_map(|(leader, parts)| {
+        parts.chunks(MARKERS_PER_REQUEST).map(|chunk| (Some(*leader), chunk.to_vec()))
+    });
     let groups = groups.chain((!deleted.is_empty()).then_some((None, deleted)));
     let send = |(leader, parts): (Option<BrokerId>, Vec<(usize, TopicPartition)>)| {
         let (slots, ids): (Vec<_>, Vec<_>) = parts.into_iter().unzip();
@@ -281,6 +285,7 @@ pub(crate) async fn write_local_markers(
         if let Some(shard_id) = shard.view.owner(id) {
             by_shard.entry(shard_id).or_default().push((slot, id));
         }
+        shard.world.yield_after(slot).await;
     }
     let pending = by_shard.into_iter().map(|(shard_id, parts)| {
         let owner_shard = Rc::clone(shard);
@@ -288,11 +293,12 @@ pub(crate) async fn write_local_markers(
             let (slots, ids): (Vec<_>, Vec<_>) = parts.into_iter().unzip();
             let results = owner_shard.on(shard_id, move |owner_shard: Rc<Shard>| async move {
                 // Append all markers before awaiting any, so that they share one journal write.
-                let begun: Vec<_> =
-                    ids.into_iter().map(|id| append_marker(&owner_shard, id, end)).collect();
+                let begun = ids.into_iter().map(|id| append_marker(&owner_shard, id, end));
+                let begun = owner_shard.world.collect(begun).await;
                 let mut results = Vec::with_capacity(begun.len());
                 for one in begun {
                     results.push(one.await);
+                    owner_shard.world.yield_after(results.len()).await;
                 }
                 results
             });

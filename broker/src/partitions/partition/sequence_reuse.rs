@@ -31,14 +31,17 @@ pub(super) struct SequenceReuse {
     /// found to have overflowed. A producer whose last batch is below it may have received a
     /// retriable error that is not in the table.
     pub(super) recorded_from: Cell<i64>,
-    /// The producers whose last marker was an abort in transaction version 1.
+    /// Earlier aborts may be missing from `aborts`: they precede this leadership, or were dropped.
+    pub(super) recorded_since: Cell<Nanos>,
+    /// Each producer's last abort in transaction version 1.
     aborts: RefCell<BTreeMap<i64, Abort>>,
 }
 
 #[derive(Debug)]
 struct Abort {
     at: Nanos,
-    epoch: ProducerEpoch,
+    /// `None` once another marker has followed.
+    epoch: Option<ProducerEpoch>,
     /// The base sequence of the batch that opened the next transaction in `epoch`, and the CRC of
     /// its records. The header is left out, because KafkaJS renews its timestamps in a retry.
     next_batch: Option<(i32, u32)>,
@@ -47,23 +50,32 @@ struct Abort {
 impl SequenceReuse {
     pub(super) fn on_marker(&self, now: Nanos, end: &TransactionEnd) {
         let mut aborts = self.aborts.borrow_mut();
-        aborts.remove(&end.producer.get());
         if end.committed || end.bumps_epoch {
+            // A batch of the aborted transaction may still wait in the broker.
+            if let Some(abort) = aborts.get_mut(&end.producer.get()) {
+                (abort.epoch, abort.next_batch) = (None, None);
+            }
             return;
         }
+        aborts.remove(&end.producer.get());
         aborts.retain(|_, it| now.since(it.at) < DELAY_MAX || it.next_batch.is_some());
         if aborts.len() >= PRODUCERS_MAX
-            && let Some((_, oldest)) = aborts.iter().map(|(id, it)| (it.at, *id)).min()
+            && let Some((at, oldest)) = aborts.iter().map(|(id, it)| (it.at, *id)).min()
         {
             aborts.remove(&oldest);
+            self.recorded_since.update(|since| since.max(at));
         }
-        aborts.insert(end.producer.get(), Abort { at: now, epoch: end.epoch, next_batch: None });
+        aborts.insert(
+            end.producer.get(),
+            Abort { at: now, epoch: Some(end.epoch), next_batch: None },
+        );
     }
 
-    /// Whether the producer's last marker is an abort after `arrived`. A batch that has waited in
-    /// the broker since then belongs to the aborted transaction, and must not join the next one.
-    pub(super) fn has_aborted_since(&self, producer: i64, arrived: Nanos) -> bool {
-        self.aborts.borrow().get(&producer).is_some_and(|abort| abort.at > arrived)
+    /// Whether the producer may have aborted a transaction after `arrived`. A batch that has waited
+    /// in the broker since then belongs to the aborted transaction, and must not join the next one.
+    pub(super) fn may_have_aborted_since(&self, producer: i64, arrived: Nanos) -> bool {
+        arrived < self.recorded_since.get()
+            || self.aborts.borrow().get(&producer).is_some_and(|abort| abort.at > arrived)
     }
 }
 
@@ -92,8 +104,8 @@ impl Partition {
             return Err(self.demand_retry(now, id, sequence));
         }
         if let Some(abort) = state.aborts.borrow_mut().get_mut(&id) {
-            abort.next_batch =
-                (abort.epoch == producer.epoch).then(|| (sequence, crc32c(batch.record_bytes())));
+            abort.next_batch = (abort.epoch == Some(producer.epoch))
+                .then(|| (sequence, crc32c(batch.record_bytes())));
         }
         Ok(())
     }

@@ -173,10 +173,10 @@ impl Partition {
             return Err(ProduceError::new(ErrorCode::InvalidTxnState, text));
         }
         if let BatchOrigin::Transaction { arrived } = origin
-            && self.verifications.sequence_reuse.has_aborted_since(id.get(), arrived)
+            && self.verifications.sequence_reuse.may_have_aborted_since(id.get(), arrived)
         {
             self.record_transactional_rejection(now, id.get(), base_sequence.unwrap_or(-1));
-            let text = "the transaction was aborted while the batch waited in the broker";
+            let text = "the transaction may have been aborted while the batch waited in the broker";
             return Err(ProduceError::new(ErrorCode::NotEnoughReplicas, text));
         }
         if self.log.open_transaction(id) == Some(epoch) {
@@ -257,6 +257,7 @@ impl Partition {
         let image = shard.view.image();
         self.restart_sequences(shard);
         self.verifications.sequence_reuse.recorded_from.set(self.log.log_end_offset().get());
+        self.verifications.sequence_reuse.recorded_since.set(shard.world.now());
         self.verifications.before_recovery.set(epoch_before_recovery(&image, self.epoch()));
         self.write_deferred_markers(shard);
     }

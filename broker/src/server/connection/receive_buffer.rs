@@ -79,9 +79,9 @@ impl ReceiveBuffer {
         }
     }
 
-    /// Whether bytes of a further frame have arrived. Valid after [`Self::take`] returned a frame.
+    /// Whether bytes have arrived that [`Self::take`] has not returned yet.
     pub(super) fn has_more(&self) -> bool {
-        !self.buffer.is_empty()
+        !self.buffer.is_empty() || self.large.is_some()
     }
 
     /// Takes the next frame. `measure` returns a frame's total length given its first bytes.

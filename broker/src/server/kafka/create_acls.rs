@@ -1,6 +1,8 @@
 //! CreateAcls (key 30), versions 1 to 3: adds ACLs.
 
-use metadata::acl::{Acl, AclEntry, CLUSTER, Operation, Pattern, Permission, ResourceType};
+use metadata::acl::{
+    ACLS_PER_REQUEST, Acl, AclEntry, CLUSTER, Operation, Pattern, Permission, ResourceType,
+};
 use metadata::control::{Command, CommandError, Reply};
 use protocol::ErrorCode;
 use protocol::kafka::create_acls::{
@@ -23,6 +25,15 @@ pub(super) async fn handle(
     } else {
         Err(disabled())
     };
+    if body.creations.len() > ACLS_PER_REQUEST {
+        let error = allowed.err().unwrap_or_else(CommandError::too_many_acls);
+        request.audit_codes([(CLUSTER, error.code)].into_iter());
+        let result =
+            AclCreationResult { error_code: error.code, error_message: Some(&error.message) };
+        let results = vec![result; body.creations.len()];
+        request.yield_if_large().await;
+        return request.encode_response(&CreateAclsResponse { results, ..Default::default() });
+    }
     let items = body.creations.iter().map(|one| allowed.clone().and_then(|()| acl(one)));
     let create = async |acls: Vec<Acl>| {
         let count = acls.len();

@@ -161,6 +161,9 @@ impl Fetch<'_> {
                 partitions.push(PartitionResponse { topic: key, topic_number, index, result });
             }
         }
+        if self.request.is_large() {
+            Box::pin(shard.world.yield_if_needed()).await;
+        }
         self.respond(FetchHead::default(), partitions, permit)
     }
 

@@ -38,6 +38,9 @@ mod conversion;
 
 /// The first version with a transactional id and without message sets (KIP-98).
 const RECORD_BATCH_VERSION: i16 = 3;
+/// A request with thousands of topics is appended in steps of about this many partitions.
+const PARTITIONS_PER_STEP: usize = 4096;
+const UNDECODABLE: &str = "the produce request cannot be decoded";
 
 /// Assigns offsets to the request's batches. The response is sent once they are durable.
 #[expect(
@@ -45,7 +48,14 @@ const RECORD_BATCH_VERSION: i16 = 3;
     reason = "queued handlers all take their arguments by value"
 )]
 pub(super) fn handle(request: Request, authorizer: Authorizer) -> RequestOutcome {
-    append(request, &authorizer, BatchOrigin::Client, &[])
+    let Ok(body) = ProduceWalk::new(&mut request.body(), request.version) else {
+        return RequestOutcome::reject(UNDECODABLE);
+    };
+    let mut append = Append::begin(&request, &body, BatchOrigin::Client);
+    for topic in body.topics() {
+        append.add_topic(&request, &authorizer, &topic, &[]);
+    }
+    append.finish(request)
 }
 
 /// Returns true if the request has a transactional id, that is, its first field is not null.
@@ -67,12 +77,20 @@ pub(super) async fn handle_transactional(
     if request.shard.view.schema_ids.is_used() {
         validate_schemas(&request, &authorizer, &mut errors).await;
     }
-    append(request, &authorizer, BatchOrigin::Transaction { arrived }, &errors)
+    append_in_steps(request, &authorizer, BatchOrigin::Transaction { arrived }, &errors).await
 }
 
-/// Returns true if the request may have message sets, or writes to a topic with schema validation.
+/// Returns true if the request may have message sets, has thousands of topics, or writes to a topic
+/// with schema validation.
 pub(super) fn needs_preparation(request: &Request) -> bool {
-    request.version.number < RECORD_BATCH_VERSION || needs_validation(request)
+    request.version.number < RECORD_BATCH_VERSION
+        || request.is_large() && has_many_topics(request)
+        || needs_validation(request)
+}
+
+fn has_many_topics(request: &Request) -> bool {
+    let body = ProduceWalk::new(&mut request.body(), request.version);
+    body.is_ok_and(|body| body.topic_count > PARTITIONS_PER_STEP / 2)
 }
 
 fn needs_validation(request: &Request) -> bool {
@@ -100,8 +118,10 @@ pub(super) async fn prepare_and_handle(
             client_quotas.produced(request.shard.world.now(), saved_bytes);
         }
     }
-    validate_schemas(&request, &authorizer, &mut errors).await;
-    append(request, &authorizer, BatchOrigin::Client, &errors)
+    if request.shard.view.schema_ids.is_used() {
+        validate_schemas(&request, &authorizer, &mut errors).await;
+    }
+    append_in_steps(request, &authorizer, BatchOrigin::Client, &errors).await
 }
 
 async fn validate_schemas(
@@ -180,6 +200,7 @@ pub(in crate::server) async fn verify_partitions<'a>(
     let (mut slots, mut batches, mut producers) = (Vec::new(), Vec::new(), BTreeSet::new());
     let mut txn_errors = Vec::new();
     for (records, target) in partitions {
+        shard.world.yield_after(txn_errors.len()).await;
         txn_errors.push(None);
         let header = records.and_then(BatchHeader::peek);
         let header = header.filter(|it| it.attributes().has(Attributes::TRANSACTIONAL));
@@ -242,54 +263,93 @@ pub(in crate::server) fn with_message(code: ErrorCode) -> ProduceError {
 
 /// Appends the request's batches. `errors` holds each partition's error from transaction
 /// verification, conversion or schema validation, if any.
-fn append(
+async fn append_in_steps(
     request: Request,
     authorizer: &Authorizer,
-    author: BatchOrigin,
+    origin: BatchOrigin,
     errors: &[Option<ProduceError>],
 ) -> RequestOutcome {
-    let shard = Rc::clone(&request.shard);
-    shard.metrics.add(Count::ProduceRequests, 1);
     let Ok(body) = ProduceWalk::new(&mut request.body(), request.version) else {
-        return RequestOutcome::reject("the produce request cannot be decoded");
+        return RequestOutcome::reject(UNDECODABLE);
     };
-    let acks = Acks::from_wire(body.acks);
-    let request_error = acks.is_none().then_some(ErrorCode::InvalidRequiredAcks);
-    let mut produce = Box::new(PendingProduce::new(&shard, acks.unwrap_or(Acks::Leader), author));
-    produce.set_timeout(body.timeout_ms);
-    let mut topics = Vec::with_capacity(body.topic_count);
+    let (mut append, mut step) = (Append::begin(&request, &body, origin), 0);
+    request.yield_if_large().await;
     for topic in body.topics() {
-        topics.push(append_topic(
-            &request,
-            authorizer,
-            &topic,
-            (request_error, errors),
-            &mut produce,
-        ));
+        if step >= PARTITIONS_PER_STEP {
+            // Other requests must not overtake the batches that are queued so far.
+            append.produce.dispatch(&request.shard);
+            request.shard.world.yield_if_needed().await;
+            step = 0;
+        }
+        append.add_topic(&request, authorizer, &topic, errors);
+        step += topic.partition_count.max(1);
     }
-    produce.dispatch(&shard);
-
-    let frame_bytes = request.frame.len();
-    let throttle_time_ms =
-        request.throttle_time_ms(|client_quotas, now| client_quotas.produced(now, frame_bytes));
-    if acks == Some(Acks::None) {
-        return RequestOutcome::Unacknowledged(produce);
-    }
-    let reply = Reply { topics, throttle_time_ms, request: request.without_body() };
-    RequestOutcome::Respond(PendingResponse::Append { produce, reply: Box::new(reply) })
+    append.finish(request)
 }
 
+/// A request whose topics are being appended.
+struct Append {
+    /// `None` if the request's value is invalid.
+    acks: Option<Acks>,
+    /// All steps look up topics here, so a name means the topic whose schemas were validated.
+    image: Rc<Image>,
+    produce: Box<PendingProduce>,
+    topics: Vec<TopicReply>,
+}
+
+impl Append {
+    #[inline(always)]
+    fn begin(request: &Request, body: &ProduceWalk<'_>, origin: BatchOrigin) -> Self {
+        let (shard, acks) = (&request.shard, Acks::from_wire(body.acks));
+        shard.metrics.add(Count::ProduceRequests, 1);
+        let mut produce =
+            Box::new(PendingProduce::new(shard, acks.unwrap_or(Acks::Leader), origin));
+        produce.set_timeout(body.timeout_ms);
+        let topics = Vec::with_capacity(body.topic_count);
+        Self { acks, image: shard.view.image(), produce, topics }
+    }
+
+    #[inline(always)]
+    fn add_topic(
+        &mut self,
+        request: &Request,
+        authorizer: &Authorizer,
+        topic: &TopicWalk<'_>,
+        errors: &[Option<ProduceError>],
+    ) {
+        let errors = (self.acks.is_none().then_some(ErrorCode::InvalidRequiredAcks), errors);
+        let reply =
+            append_topic(request, &self.image, authorizer, topic, errors, &mut self.produce);
+        self.topics.push(reply);
+    }
+
+    #[inline(always)]
+    fn finish(self, request: Request) -> RequestOutcome {
+        let Self { acks, mut produce, topics, .. } = self;
+        produce.dispatch(&request.shard);
+        let frame_bytes = request.frame.len();
+        let throttle_time_ms =
+            request.throttle_time_ms(|client_quotas, now| client_quotas.produced(now, frame_bytes));
+        if acks == Some(Acks::None) {
+            return RequestOutcome::Unacknowledged(produce);
+        }
+        let reply = Reply { topics, throttle_time_ms, request: request.without_body() };
+        RequestOutcome::Respond(PendingResponse::Append { produce, reply: Box::new(reply) })
+    }
+}
+
+#[inline(always)]
 fn append_topic(
     request: &Request,
+    image: &Image,
     authorizer: &Authorizer,
     topic: &TopicWalk<'_>,
     (request_error, errors): (Option<ErrorCode>, &[Option<ProduceError>]),
     produce: &mut PendingProduce,
 ) -> TopicReply {
     let shard = &request.shard;
-    let image = shard.view.image();
     let by_id = request.version.number >= 13;
-    let known = find_topic(request, &image, topic);
+    let known = find_topic(request, image, topic);
     let unknown =
         if by_id { ErrorCode::UnknownTopicId } else { ErrorCode::UnknownTopicOrPartition };
 
@@ -322,8 +382,7 @@ fn append_topic(
             }
             (Some((topic, index)), Some(records)) => {
                 let id = TopicPartition { topic: topic.id, index };
-                if by_id && request.may_use_former_name(&image, id.topic) && produce.has_response()
-                {
+                if by_id && request.may_use_former_name(image, id.topic) && produce.has_response() {
                     produce.reject(renamed_topics::reject(shard, id, records));
                     continue;
                 }

@@ -115,6 +115,7 @@ async fn serve(
         let _either_way = shard.world.timeout(wait, shard.until_stopping()).await;
     }
     let SessionUpdate { mut partitions, to_release, .. } = turn?;
+    request.yield_if_large().await;
     let unknown = requested.unknown.into_iter().map(|(topic, index, code)| ((topic, index), code));
     let mut result = PartitionResults { unknown: unknown.collect(), ..PartitionResults::default() };
     for topic in body.topics.iter().filter(|_| !result.unknown.is_empty()) {
@@ -129,6 +130,7 @@ async fn serve(
     shares::release_acquired(shard, &member_key, to_release).await;
     let lists_unknown = !result.unknown.is_empty();
     remove_unreadable(request, authorizer, &mut partitions, &mut result.unknown);
+    request.yield_if_large().await;
     // Acknowledgements are applied even if the client is throttled.
     let now = shard.world.now();
     let quota_bytes = request.client_quotas.as_ref().map_or(u32::MAX, |it| it.fetch_bytes_max(now));

@@ -35,7 +35,7 @@ pub(super) async fn handle(
         generation: body.generation_id,
         protocol_type: body.protocol_type.map(str::to_owned),
         protocol: body.protocol_name.map(str::to_owned),
-        assignments: assignments.collect(),
+        assignments: request.shard.world.collect(assignments).await,
     };
     let synced = groups::sync(&request.shard, command).await;
     request.encode_response(&SyncGroupResponse {

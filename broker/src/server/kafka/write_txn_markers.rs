@@ -82,6 +82,7 @@ pub(in crate::server) async fn respond<'a>(
         });
         let topics = topics.collect();
         markers.push(WritableTxnMarkerResult { producer_id: marker.producer_id, topics });
+        shard.world.yield_after(markers.len()).await;
     }
     WriteTxnMarkersResponse { markers }
 }
@@ -95,7 +96,7 @@ async fn write(shard: &Rc<Shard>, marker: &WritableTxnMarker<'_>) -> Vec<ErrorCo
             .iter()
             .map(|index| find_marker_partition(&image, topic.name, *index))
     });
-    let partitions: Vec<_> = partitions.collect();
+    let partitions = shard.world.collect(partitions).await;
     let producer =
         ProducerId::new(marker.producer_id).zip(ProducerEpoch::new(marker.producer_epoch));
     let Some((producer, epoch)) = producer else {

@@ -10,7 +10,6 @@ use protocol::native::produce::{
     ProduceOutcome, ProduceRequestView, ProduceResponse as Body, RecordProblem,
 };
 use protocol::{ErrorCode, TopicPartition};
-use runtime::Nanos;
 
 use super::{
     AnyApi, Kind, NativeError, Request, encode_head, error_response, not_found, truncate_message,
@@ -34,10 +33,7 @@ const PROBLEMS_MAX: usize = 1_000;
 const KAFKA_PRODUCE_VERSION: i16 = 13;
 
 /// Assigns offsets to the request's batches. The response is sent once they are durable.
-pub(super) async fn handle(
-    request: &Request<'_>,
-    arrived: Nanos,
-) -> Result<RequestOutcome, NativeError> {
+pub(super) async fn handle(request: &Request<'_>) -> Result<RequestOutcome, NativeError> {
     let shard = request.shard;
     shard.metrics.add(Count::ProduceRequests, 1);
     let body = ProduceRequestView::read(&request.frame)?;
@@ -51,7 +47,7 @@ pub(super) async fn handle(
     let acks = Acks::from_wire(body.acks());
     let rejected = acks.is_none().then_some(ErrorCode::InvalidRequiredAcks);
     let author = match body.transactional_id() {
-        Some(_) => BatchOrigin::Transaction { arrived },
+        Some(_) => BatchOrigin::Transaction { arrived: request.connection.read_at.get() },
         None if request.connection.is_broker() => BatchOrigin::Broker,
         None => BatchOrigin::Client,
     };

@@ -89,19 +89,25 @@ impl ApiHistograms {
     #[inline]
     pub(crate) fn add_request(&mut self, trace: &Trace) -> u64 {
         let (mut start, mut mesh, mut poll) = (trace.start.get(), 0u64, 0);
-        for (index, end) in trace.ends.iter().enumerate() {
-            if end.get() > start {
-                let nanos = end.get() - std::mem::replace(&mut start, end.get());
-                if index == Stage::Mesh as usize || index == Stage::MeshReturn as usize {
-                    mesh = mesh.wrapping_add(nanos);
-                    continue;
-                }
-                if index == Stage::Poll as usize {
-                    poll = nanos;
-                }
-                self.add(index, nanos);
-            }
+        // Most stages are empty, and a loop would spend more on skipping them than on the others.
+        macro_rules! add_stages {
+            ($($index:literal)*) => {
+                const { assert!([$($index),*].len() == Stage::ALL.len()) };
+                $(
+                    let end = trace.ends[$index].get();
+                    if end > start {
+                        let nanos = end - std::mem::replace(&mut start, end);
+                        if $index == Stage::Mesh as usize || $index == Stage::MeshReturn as usize {
+                            mesh = mesh.wrapping_add(nanos);
+                        } else {
+                            poll = if $index == Stage::Poll as usize { nanos } else { poll };
+                            self.add($index, nanos);
+                        }
+                    }
+                )*
+            };
         }
+        add_stages!(0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16);
         if mesh > 0 {
             self.add(Stage::Mesh as usize, mesh);
         }

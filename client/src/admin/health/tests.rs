@@ -164,3 +164,25 @@ fn certificates_are_reported_from_two_weeks_before_their_expiry() {
     let expired = "the node certificate of broker 1 expired 24 h ago; new connections fail";
     assert_eq!(problem(None, Ok(-DAY_MS)), Some((Severity::Critical, expired.to_owned())));
 }
+
+#[test]
+fn only_the_node_with_an_invalid_certificate_may_stop() {
+    let expire = |health: &mut ClusterHealth, id: i32| {
+        let node = format!("broker {id}");
+        health.check_certificate(CertificateStatus { node, listener: None, expires_in_ms: Ok(-1) });
+    };
+    let may_stop = |health: &ClusterHealth| {
+        [1, 2, 3].map(|id| health.stop_blockers(ClusterNode::Both(id)).is_empty())
+    };
+    let mut health = ClusterHealth::new(report(&[1, 2, 3], &[1, 2, 3]), &[1, 2, 3]);
+    expire(&mut health, 3);
+    assert_eq!(may_stop(&health), [false, false, true]);
+    expire(&mut health, 2);
+    assert_eq!(may_stop(&health), [false; 3]);
+
+    let mut health = ClusterHealth::new(report(&[1], &[1]), &[1]);
+    expire(&mut health, 1);
+    assert_eq!(health.problems[0].kind, "certificate_expired");
+    let is_destructive = |remedy: &str| remedy.contains("recover") || remedy.contains("remove");
+    assert!(!health.problems.iter().any(|it| is_destructive(&it.remedy)), "{health:?}");
+}

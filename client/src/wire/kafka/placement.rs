@@ -119,6 +119,21 @@ impl KafkaConnection {
         &self,
         moves: &[(NamedPartition, Option<Vec<i32>>)],
     ) -> Result<(), ClientError> {
+        let mut errors = Vec::new();
+        // Each move may be for another topic.
+        for chunk in moves.chunks(protocol::reader::Limits::REQUEST.topics as usize) {
+            errors.extend(self.reassign_chunk(chunk).await.err());
+        }
+        let is_complete = |it: &ClientError| {
+            matches!(it, ClientError::Rejected { code: ErrorCode::NoReassignmentInProgress, .. })
+        };
+        errors.into_iter().min_by_key(is_complete).map_or(Ok(()), Err)
+    }
+
+    async fn reassign_chunk(
+        &self,
+        moves: &[(NamedPartition, Option<Vec<i32>>)],
+    ) -> Result<(), ClientError> {
         let mut topics: BTreeMap<&str, Vec<ReassignablePartition>> = BTreeMap::new();
         for ((topic, partition), replicas) in moves {
             topics.entry(topic).or_default().push(ReassignablePartition {

@@ -68,7 +68,7 @@ fn invalid_acls_are_rejected() {
         assert!(actual.contains(message), "{actual}");
     }
     assert!(cluster.image.acls().is_empty());
-    let many = vec![acl("User:a", ResourceType::Topic, "t"); ACLS_PER_REQUEST + 1];
+    let many = vec![acl("User:a", ResourceType::Topic, "t"); metadata::acl::ACLS_PER_REQUEST + 1];
     let results = create(&mut cluster, many);
     assert!(
         results.iter().all(|it| it.as_ref().is_err_and(|it| it.code == ErrorCode::PolicyViolation))

@@ -139,7 +139,7 @@ impl<'a> TopicWalk<'a> {
             ("", Wire::decode(from, version)?)
         };
         let min_partition_bytes = PartitionWalk::min_bytes(version);
-        let partition_count = count(from, version, Cap::Partitions, min_partition_bytes)?;
+        let partition_count = count(from, version, Cap::RecordPartitions, min_partition_bytes)?;
         Ok(Self { name, topic_id, partition_count, version, partitions: from.clone() })
     }
 

@@ -4,6 +4,16 @@ use metadata::snapshot;
 
 use super::*;
 
+impl MetadataTail {
+    fn apply(
+        &mut self,
+        response: FollowResponse,
+        payload: &[u8],
+    ) -> Result<MetadataUpdate, String> {
+        futures_lite::future::block_on(self.apply_response(response, payload, async |_| {}))
+    }
+}
+
 fn feature(level: i16) -> Record {
     Record::FeatureLevel { name: format!("feature.{level}"), level }
 }
@@ -24,14 +34,11 @@ fn response(start: i64, end: i64) -> FollowResponse {
 fn duplicate_records_are_applied_once() {
     let mut tail = MetadataTail::default();
     let first = batch(0, &[feature(1), feature(2)]);
-    let update = tail.apply_response(response(0, 2), &first).unwrap();
+    let update = tail.apply(response(0, 2), &first).unwrap();
     assert_eq!(update, MetadataUpdate::Records(vec![feature(1), feature(2)]));
-    assert_eq!(tail.apply_response(response(0, 2), &first), Ok(MetadataUpdate::Nothing));
+    assert_eq!(tail.apply(response(0, 2), &first), Ok(MetadataUpdate::Nothing));
     let both = [first, batch(2, &[feature(3)])].concat();
-    assert_eq!(
-        tail.apply_response(response(0, 3), &both),
-        Ok(MetadataUpdate::Records(vec![feature(3)]))
-    );
+    assert_eq!(tail.apply(response(0, 3), &both), Ok(MetadataUpdate::Records(vec![feature(3)])));
     assert_eq!(tail.image().version().get(), 3);
     assert_eq!(tail.image().features().count(), 3);
 }
@@ -39,7 +46,7 @@ fn duplicate_records_are_applied_once() {
 #[test]
 fn gap_is_rejected_and_leaves_image_unchanged() {
     let mut tail = MetadataTail::default();
-    let error = tail.apply_response(response(1, 2), &batch(1, &[feature(1)])).unwrap_err();
+    let error = tail.apply(response(1, 2), &batch(1, &[feature(1)])).unwrap_err();
     assert!(error.contains("are missing"), "{error}");
     assert_eq!(tail.image(), &Image::new());
 }
@@ -59,21 +66,21 @@ fn multi_part_snapshot_restarts_when_replaced() {
         snapshot: Some(SnapshotPart { first, total }),
     };
     let mut tail = MetadataTail::default();
-    assert_eq!(tail.apply_response(part(0), &batches[0]), Ok(MetadataUpdate::Nothing));
+    assert_eq!(tail.apply(part(0), &batches[0]), Ok(MetadataUpdate::Nothing));
     let request = tail.next_request(BrokerId::new(1).unwrap());
     assert_eq!(request.part, Some((image.version().get(), 1)));
     assert!(tail.is_reading_snapshot());
     // A different coordinator has a different snapshot and sends it from the start.
-    assert_eq!(tail.apply_response(part(0), &batches[0]), Ok(MetadataUpdate::Nothing));
+    assert_eq!(tail.apply(part(0), &batches[0]), Ok(MetadataUpdate::Nothing));
     for (first, batch) in (1..).zip(&batches[1..]) {
-        let update = tail.apply_response(part(first), batch).unwrap();
+        let update = tail.apply(part(first), batch).unwrap();
         let expected =
             if first + 1 == total { MetadataUpdate::Replaced } else { MetadataUpdate::Nothing };
         assert_eq!(update, expected);
     }
     assert_eq!(tail.image(), &image);
     assert!(
-        tail.apply_response(part(1), &batches[0]).is_err(),
+        tail.apply(part(1), &batches[0]).is_err(),
         "a part without its predecessors is rejected"
     );
 }

@@ -115,11 +115,11 @@ fn partition_limit_applies_across_all_topics() {
     body.extend_from_slice(&2i32.to_be_bytes());
     for _ in 0..2 {
         body.extend_from_slice(&[0, 1, b't']);
-        body.extend_from_slice(&50_001i32.to_be_bytes());
-        body.resize(body.len() + 50_001 * 8, 0);
+        body.extend_from_slice(&12_501i32.to_be_bytes());
+        body.resize(body.len() + 12_501 * 8, 0);
     }
     let rejected = ProduceWalk::new(&mut Reader::request(&body), version).expect_err("too many");
-    assert_eq!(rejected, DecodeError::OverCap(Cap::Partitions));
+    assert_eq!(rejected, DecodeError::OverCap(Cap::RecordPartitions));
     check(&body);
 }
 
