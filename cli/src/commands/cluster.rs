@@ -241,8 +241,11 @@ pub(crate) fn run(command: ClusterCommand, out: &mut dyn Write) -> Result<(), Cl
         ClusterCommand::Unthrottle(_) => unthrottle(&cluster, out).await,
         ClusterCommand::RotateKey(RotateKeyArgs { dry_run, .. }) => {
             Admin::new(&cluster).rotate_cluster_key(dry_run).await?;
-            let done = "rotated the cluster key; earlier backups contain the old key";
-            print_line(out, if dry_run { "the cluster key can be rotated" } else { done })
+            let done = "rotated the cluster key; earlier backups contain the old key\n\
+                        a broker that cannot reach the controller accepts the old key until it \
+                        can; 'corelog cluster health' shows such a broker as down";
+            let allowed = "the cluster has a key, and you may rotate it";
+            print_line(out, if dry_run { allowed } else { done })
         }
         ClusterCommand::Elect(args) => elect(&cluster, &args, out).await,
         ClusterCommand::Finalize(args) => {

@@ -65,7 +65,11 @@ impl RegistrySettings {
         if let Some(broker) = broker {
             cluster = broker.complete(cluster);
         }
-        Server::start(self.server_config(folder, io)?, cluster, Box::new(service_registry::service))
+        // `services-memory` sets this limit. The rest is for requests and for the console.
+        let memory = rustix::process::getrlimit(rustix::process::Resource::Data).current;
+        let max_bytes = memory.and_then(|it| usize::try_from(it / 2).ok()).unwrap_or(usize::MAX);
+        let service = move |context| service_registry::service(max_bytes, context);
+        Server::start(self.server_config(folder, io)?, cluster, Box::new(service))
             .map_err(CliError::Registry)
     }
 

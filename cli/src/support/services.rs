@@ -2,7 +2,8 @@
 //! that their crashes and memory use cannot stop the broker (decision 0038).
 //!
 //! The broker owns the listeners. It passes each accepted connection over a Unix socket, which is
-//! the child's standard input.
+//! the child's standard input. The child sends one byte when it is ready, and then the heartbeats
+//! of each service's thread.
 
 pub(crate) mod child;
 pub(crate) mod supervisor;
@@ -10,6 +11,7 @@ pub(crate) mod supervisor;
 use std::ffi::OsString;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
+use std::time::Duration;
 
 use client::ClusterConfig;
 use serde::{Deserialize, Serialize};
@@ -21,6 +23,8 @@ use crate::support::registry::RegistrySettings;
 
 /// The environment variable with the child's [`ServicesConfig`] and [`LocalBroker`], as JSON.
 const CONFIG_VARIABLE: &str = "CORELOG_SERVICES_CONFIG";
+/// How often each service sends a heartbeat, and the broker checks the process.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The settings of the services process. They name the files with secrets, but contain none.
 #[derive(Serialize, Deserialize)]
@@ -35,11 +39,20 @@ pub(crate) struct ServicesConfig {
     pub(crate) log: LogArgs,
 }
 
-/// The byte that accompanies a connection and selects its service.
+/// The byte that identifies the service of a connection or a heartbeat.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Service {
     Registry = 0,
     Console = 1,
+}
+
+impl Service {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Registry => "schema registry",
+            Self::Console => "console",
+        }
+    }
 }
 
 /// The Kafka listener of the broker that a service belongs to.
@@ -98,10 +111,7 @@ impl HttpListener {
 
     /// Logs the address. Call it late, so that a failed start prints nothing but its error.
     pub(crate) fn log_address(&self) {
-        let name = match self.service {
-            Service::Registry => "schema registry",
-            Service::Console => "console",
-        };
+        let name = self.service.name();
         if let Some((address, error)) = &self.unavailable {
             tracing::info!(%error, "{address} is unavailable; the {name} uses a free port");
         }

@@ -1,6 +1,6 @@
 //! What a handler gets: the parameters, the body, and a client that acts as the caller.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::fmt::Display;
 use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
@@ -15,7 +15,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use client::{Admin, AuthorizedResource};
 use inspect::Query;
-use serde::de::DeserializeOwned;
+use serde::de::{self, DeserializeOwned, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use service_http::{Caller, KeyedPermit};
 use utoipa::{IntoParams, ToSchema};
@@ -44,9 +44,34 @@ impl Serialize for Int64 {
 
 impl<'de> Deserialize<'de> for Int64 {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let value = serde_json::Value::deserialize(deserializer)?;
-        let number = value.as_i64().or_else(|| value.as_str()?.parse().ok());
-        number.map(Self).ok_or_else(|| serde::de::Error::custom("expected a 64-bit integer"))
+        deserializer.deserialize_any(Int64Visitor)
+    }
+}
+
+struct Int64Visitor;
+
+impl Visitor<'_> for Int64Visitor {
+    type Value = Int64;
+
+    fn expecting(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("a 64-bit integer")
+    }
+
+    fn visit_i64<E: de::Error>(self, number: i64) -> Result<Int64, E> {
+        Ok(Int64(number))
+    }
+
+    fn visit_u64<E: de::Error>(self, number: u64) -> Result<Int64, E> {
+        number
+            .try_into()
+            .map(Int64)
+            .map_err(|_invalid| E::invalid_value(Unexpected::Unsigned(number), &self))
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<Int64, E> {
+        text.parse()
+            .map(Int64)
+            .map_err(|_invalid| E::invalid_value(Unexpected::Other("text"), &self))
     }
 }
 
@@ -108,6 +133,8 @@ pub(crate) struct Request {
     query: Vec<(String, String)>,
     body: Bytes,
     warnings: RefCell<Vec<String>>,
+    /// Held to the end of the request, which may keep the records that it has read.
+    reader_permit: OnceCell<KeyedPermit>,
 }
 
 /// The source address of a request.
@@ -144,12 +171,16 @@ impl Request {
     }
 
     /// Waits until this request may read or encode records. Fails with 429 after 10 s.
-    pub(crate) async fn reader_permit(&self) -> Result<KeyedPermit> {
-        let permit = self.console.readers.acquire(self.limit_key(), 1);
-        let Ok(permit) = self.console.world.timeout(Duration::from_secs(10), permit).await else {
-            return Err(Error::new(429, "too many requests are reading records; try again"));
-        };
-        self.cancellation_check()().map(|()| permit)
+    pub(crate) async fn acquire_reader_permit(&self) -> Result<()> {
+        if self.reader_permit.get().is_none() {
+            let permit = self.console.readers.acquire(self.limit_key(), 1);
+            let Ok(permit) = self.console.world.timeout(Duration::from_secs(10), permit).await
+            else {
+                return Err(Error::new(429, "too many requests are reading records; try again"));
+            };
+            self.reader_permit.get_or_init(|| permit);
+        }
+        self.cancellation_check()()
     }
 
     /// Runs `work` on another thread, so that it does not delay other requests.
@@ -171,7 +202,8 @@ impl Request {
         let query = query.into_owned().collect();
         let cluster = if head.method == Method::GET { &identity.queries } else { &identity.data };
         let admin = Admin::new(cluster);
-        Self { console, identity, admin, head, path, query, body, warnings: RefCell::default() }
+        let (warnings, reader_permit) = Default::default();
+        Self { console, identity, admin, head, path, query, body, warnings, reader_permit }
     }
 
     /// The path parameter at `index`.

@@ -91,7 +91,11 @@ impl Authorizer {
             return Ok(cached.acls.clone());
         }
         let read = timeout(REFRESH_TIMEOUT, self.read_acls()).await;
-        let read = read.unwrap_or_else(|elapsed| Err(ApiError::unavailable(elapsed)));
+        let read = read.unwrap_or_else(|_elapsed| {
+            let advice = "either the cluster is unavailable, or it rejects the service's own \
+                          credentials, which a broker's log shows";
+            Err(ApiError::new(503, format_args!("timed out reading the ACLs: {advice}")))
+        });
         let now = Instant::now();
         let (acls, read_at) = match (read, cache.as_ref()) {
             (Ok(acls), _) => (acls, now),

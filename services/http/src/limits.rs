@@ -41,6 +41,13 @@ impl<K: Ord> KeyedSemaphore<K> {
         KeyedPermit { _permits: [own, total].map(|it| it.expect("no semaphore is ever closed")) }
     }
 
+    /// Like [`Self::acquire`], but returns `None` instead of waiting.
+    pub(crate) fn try_acquire(&self, key: K, count: u32) -> Option<KeyedPermit> {
+        let own = self.semaphore(key).try_acquire_many_owned(count).ok()?;
+        let total = Arc::clone(&self.total).try_acquire_many_owned(count).ok()?;
+        Some(KeyedPermit { _permits: [own, total] })
+    }
+
     fn semaphore(&self, key: K) -> Arc<Semaphore> {
         let mut keys = lock(&self.keys);
         keys.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::body::{Body, HttpBody, to_bytes};
+use axum::body::{Body, Bytes, HttpBody, to_bytes};
 use axum::http::header::{CONTENT_TYPE, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, Method, Request, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -30,7 +30,7 @@ use crate::authentication::{AuthenticationConfig, Authenticator};
 use crate::authorization::{AuthorizationConfig, Authorizer};
 use crate::bridge::Bridge;
 use crate::error::{ApiError, StartError};
-use crate::limits::{Admission, Connections, KeyedSemaphore};
+use crate::limits::{Admission, Connections, KeyedPermit, KeyedSemaphore};
 use crate::metrics::Metrics;
 use crate::tls;
 
@@ -45,6 +45,8 @@ const BODY_MEMORY_BYTES: usize = 64 << 20;
 /// A body up to this size never waits for memory, so stalled uploads cannot block it. The
 /// connection limit bounds the total.
 const SMALL_BODY_BYTES: u32 = 64 << 10;
+/// Bytes in the large responses that clients have yet to read. An address may hold a third.
+const RESPONSE_MEMORY_BYTES: usize = 384 << 20;
 const MAX_QUEUED_CONNECTIONS: usize = 64;
 
 /// The settings of a listener.
@@ -79,7 +81,10 @@ pub struct Context {
 }
 
 /// The thread of a service, which runs until this handle is dropped.
-pub struct Server(mpsc::Sender<std::net::TcpStream>);
+pub struct Server {
+    connections: mpsc::Sender<std::net::TcpStream>,
+    executor: tokio::runtime::Handle,
+}
 
 struct Shared {
     config: ServerConfig,
@@ -87,6 +92,19 @@ struct Shared {
     authenticator: Authenticator,
     metrics: Metrics,
     body_memory: KeyedSemaphore<IpAddr>,
+    response_memory: KeyedSemaphore<IpAddr>,
+}
+
+/// The body of a response, which counts against its client's limit until it has been written.
+struct CountedBody {
+    bytes: Bytes,
+    _permit: KeyedPermit,
+}
+
+impl AsRef<[u8]> for CountedBody {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
 }
 
 impl ServerConfig {
@@ -119,16 +137,27 @@ impl Server {
     ) -> Result<Self, StartError> {
         let certificate = config.load_certificate()?;
         let executor = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let (sender, accepted) = mpsc::channel(MAX_QUEUED_CONNECTIONS);
+        let (connections, accepted) = mpsc::channel(MAX_QUEUED_CONNECTIONS);
+        let server = Self { connections, executor: executor.handle().clone() };
         std::thread::Builder::new().name(config.name.to_owned()).spawn(move || {
             executor.block_on(run(accepted, certificate, config, cluster, service));
         })?;
-        Ok(Self(sender))
+        Ok(server)
     }
 
     /// Passes an accepted connection to the service's thread. Blocks while that thread is behind.
     pub fn serve(&self, stream: std::net::TcpStream) {
-        drop(self.0.blocking_send(stream));
+        drop(self.connections.blocking_send(stream));
+    }
+
+    /// Calls `heartbeat` on the service's thread after each `interval`, unless that thread hangs.
+    pub fn on_interval(&self, interval: Duration, heartbeat: impl Fn() + Send + 'static) {
+        self.executor.spawn(async move {
+            loop {
+                tokio::time::sleep(interval).await;
+                heartbeat();
+            }
+        });
     }
 }
 
@@ -158,6 +187,7 @@ async fn run(
         router: TowerToHyperService::new(router),
         authenticator: Authenticator::new(config.authentication.clone(), bridge, metrics.clone()),
         body_memory: KeyedSemaphore::new(BODY_MEMORY_BYTES, BODY_MEMORY_BYTES / 4),
+        response_memory: KeyedSemaphore::new(RESPONSE_MEMORY_BYTES, RESPONSE_MEMORY_BYTES / 3),
         metrics,
         config,
     });
@@ -303,7 +333,24 @@ impl Shared {
         head.extensions.insert(caller);
         // A handler can keep the request after its client has disconnected.
         head.extensions.insert(memory.clone());
+        let is_get = head.method == Method::GET;
         let Ok(response) = self.router.call(Request::from_parts(head, Body::from(body))).await;
-        Ok(response)
+        // The response to a change must not be replaced by an error.
+        if is_get { self.count_response(response, host).await } else { Ok(response) }
+    }
+
+    /// Fails with 429 instead of waiting, because the response is in memory already.
+    async fn count_response(&self, response: Response, host: IpAddr) -> Result<Response, ApiError> {
+        let size = response.body().size_hint().lower().min(RESPONSE_MEMORY_BYTES as u64 / 3) as u32;
+        if size <= SMALL_BODY_BYTES {
+            return Ok(response);
+        }
+        let Some(permit) = self.response_memory.try_acquire(host, size) else {
+            return Err(ApiError::new(429, "too many large responses are still unread; try again"));
+        };
+        let (head, body) = response.into_parts();
+        let bytes = to_bytes(body, usize::MAX).await.map_err(|it| ApiError::new(500, it))?;
+        let body = Bytes::from_owner(CountedBody { bytes, _permit: permit });
+        Ok(Response::from_parts(head, body.into()))
     }
 }

@@ -51,7 +51,7 @@ async fn route(
     let response = match (method, path) {
         ("GET", ["v1", "metadata", "id"]) => request.cluster_id().await?,
         ("GET", ["contexts"]) => request.list_contexts().await?,
-        ("GET", ["schemas"]) => request.list_schemas().await?,
+        ("GET", ["schemas"]) => return request.list_schemas().await,
         ("GET", ["schemas", "ids", id]) => {
             return request.get_schema(SchemaKey::id(id)?, Form::Object).await;
         }

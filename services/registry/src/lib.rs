@@ -26,11 +26,14 @@ use std::time::Duration;
 use axum::Router;
 use serde_json::Value;
 use service_http::{ApiError, Authorizer, Context, KeyedSemaphore, Permissions};
-use tokio::sync::Mutex;
+use service_schemas::limits::cancellable;
+use tokio::sync::{Mutex, Semaphore};
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::changes::Change;
 use crate::error::{Result, error};
+use crate::record::Record;
 use crate::store::Store;
 use crate::writer::{AppendError, Writer};
 
@@ -41,13 +44,17 @@ const MAX_PARSERS: usize = 4;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(25);
 const MAX_RETRY_BACKOFF_MS: u32 = 500;
 
-/// Builds the registry's handler. Pass it to [`service_http::Server::start`].
-pub fn service(context: Context) -> Router {
+/// Builds the registry's handler. Pass it to [`service_http::Server::start`]. Once the schemas and
+/// configs take about `max_bytes` of memory, writes that add to them fail with 42209.
+pub fn service(max_bytes: usize, context: Context) -> Router {
     let registry = Registry {
         store: Arc::new(Store::new(context.bridge, context.metrics)),
         authorizer: context.authorizer,
         parsers: KeyedSemaphore::new(MAX_PARSERS, 1),
+        resources: KeyedSemaphore::new(Semaphore::MAX_PERMITS, 1),
+        callers: KeyedSemaphore::new(Semaphore::MAX_PERMITS, 1),
         writer: Arc::default(),
+        max_bytes,
     };
     Router::new().fallback(api::handle).with_state(Arc::new(registry))
 }
@@ -55,9 +62,14 @@ pub fn service(context: Context) -> Router {
 struct Registry {
     store: Arc<Store>,
     authorizer: Authorizer,
-    parsers: KeyedSemaphore<Option<String>>,
+    parsers: KeyedSemaphore<String>,
+    /// Serializes the writes to one subject, which may invalidate each other's plans.
+    resources: KeyedSemaphore<String>,
+    /// A caller has one write in the queue of `writer`, so that callers take turns.
+    callers: KeyedSemaphore<String>,
     /// The lock serializes the writes of this instance.
     writer: Arc<Mutex<Option<Writer>>>,
+    max_bytes: usize,
 }
 
 /// The audit entry of a change.
@@ -79,18 +91,19 @@ impl Audit {
 }
 
 impl Registry {
-    /// Runs CPU-intensive `work` on the blocking pool, after the earlier work of `caller`. The
-    /// holder of the writer's lock passes `None`, because all other writers wait for it.
+    /// Runs CPU-intensive `work` on the blocking pool, after the earlier work of `caller`. Dropping
+    /// the future cancels the parsing and comparing of schemas.
     async fn compute<T: Send + 'static>(
         &self,
-        caller: Option<&Permissions>,
+        caller: &Permissions,
         work: impl FnOnce(&Store) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let permit = self.parsers.acquire(caller.map(|it| it.limit_key().to_owned()), 1).await;
-        let store = Arc::clone(&self.store);
-        let task = tokio::task::spawn_blocking(move || {
+        let permit = self.parsers.acquire(caller.limit_key().to_owned(), 1).await;
+        let (store, waiter) = (Arc::clone(&self.store), Arc::new(()));
+        let weak_waiter = Arc::downgrade(&waiter);
+        let task = spawn_blocking(move || {
             let _permit = permit;
-            work(&store)
+            cancellable(weak_waiter, || work(&store))
         });
         task.await.map_err(internal)?
     }
@@ -100,76 +113,129 @@ impl Registry {
     async fn write(
         self: &Arc<Self>,
         audit: Audit,
-        plan: impl Fn(&Store) -> Result<Change> + Send + Sync + 'static,
+        plan: impl Fn(&Store, Parsing) -> Result<Option<Change>> + Send + Sync + 'static,
     ) -> Result<Value> {
         let deadline = Instant::now() + WRITE_TIMEOUT;
-        let plan: Plan = Arc::new(plan);
-        // Most registrations find an existing schema, and need not wait for other writes.
-        let (base, change) = self.plan(Some(&audit.permissions), &plan).await?;
-        if change.records.is_empty() {
-            return Ok(change.response);
-        }
-        let mut writer = Arc::clone(&self.writer).lock_owned().await;
-        let registry = Arc::clone(self);
-        // A separate task, so that a commit is audited even if the client disconnects.
-        let task = tokio::spawn(async move {
-            let writer = match &mut *writer {
-                Some(writer) => writer,
-                empty => empty.insert(Writer::start(&registry.store).await?),
+        let (audit, plan): (_, Plan) = (Arc::new(audit), Arc::new(plan));
+        let mut turn = None;
+        while Instant::now() < deadline {
+            self.store.sync().await?;
+            let work = planning(&plan, Parsing::Allowed);
+            let Some((base, change)) = self.compute(&audit.permissions, work).await? else {
+                continue;
             };
-            let is_current = registry.store.state().last_offset == base;
-            let mut planned = is_current.then_some((base, change));
-            let mut backoff_ms = 10;
-            loop {
-                let (base, change) = match planned.take() {
-                    Some(planned) => planned,
-                    None => timeout_at(deadline, registry.plan(None, &plan)).await.unwrap_or_else(
-                        |elapsed| Err(error!(TIMEOUT, "The write timed out: {elapsed}")),
-                    )?,
-                };
-                if change.records.is_empty() {
-                    return Ok(change.response);
-                }
-                let cause = match writer.append(base, &change.records).await {
-                    Ok(()) => {
-                        audit.log(&change.response);
-                        return Ok(change.response);
-                    }
-                    Err(AppendError::Fatal(error)) => return Err(error),
-                    Err(AppendError::Retry(cause)) => cause,
-                };
-                registry.store.metrics.count("write_retries");
-                tracing::debug!(cause, "retrying a write to the schema registry");
-                // Jitter keeps two instances from fencing each other repeatedly.
-                let random =
-                    registry.store.bridge.run(async |session| session.world.random()).await?;
-                sleep(Duration::from_millis(random % u64::from(backoff_ms))).await;
-                backoff_ms = MAX_RETRY_BACKOFF_MS.min(2 * backoff_ms);
-                if Instant::now() >= deadline {
-                    return Err(error!(TIMEOUT, "The write timed out: {cause}"));
-                }
+            // Most registrations find an existing schema, and need not wait for other writes.
+            if change.records.is_empty() {
+                return Ok(change.response);
             }
-        });
-        task.await.map_err(internal)?
+            if turn.is_none() {
+                turn = Some(self.resources.acquire(audit.resource.clone(), 1).await);
+            }
+            let permit = self.callers.acquire(audit.permissions.limit_key().to_owned(), 1).await;
+            let mut writer = Arc::clone(&self.writer).lock_owned().await;
+            if change.records.iter().any(Record::adds_data) {
+                self.check_capacity()?;
+            }
+            let (registry, audit, plan) = (Arc::clone(self), Arc::clone(&audit), Arc::clone(&plan));
+            // A separate task, so that a commit is audited even if the client disconnects.
+            let task = tokio::spawn(async move {
+                let _permit = permit;
+                let writer = match &mut *writer {
+                    Some(writer) => writer,
+                    empty => empty.insert(Writer::start(&registry.store).await?),
+                };
+                registry.commit(writer, &audit, &plan, (base, change), deadline).await
+            });
+            if let Some(response) = task.await.map_err(internal)?? {
+                return Ok(response);
+            }
+        }
+        Err(error!(TIMEOUT, "The write timed out, because the subject kept changing."))
     }
 
-    /// Runs `plan` on a current state. Also returns the last offset that the state had before.
-    async fn plan(
+    /// A state that does not fit into memory would end the process at every start.
+    fn check_capacity(&self) -> Result<()> {
+        if self.store.state().bytes < self.max_bytes {
+            return Ok(());
+        }
+        let mebibytes = self.max_bytes >> 20;
+        if self.store.metrics.count("writes_over_capacity") {
+            tracing::warn!(mebibytes, "the schema registry is full; raise services-memory");
+        }
+        Err(error!(
+            TOO_LARGE,
+            "The registry holds its limit of {mebibytes} MiB. Delete schemas permanently, or raise \
+             services-memory."
+        ))
+    }
+
+    /// Appends a change, with retries. Returns `None` if its schemas must be parsed again, which
+    /// the caller does after releasing the writer.
+    async fn commit(
         &self,
-        caller: Option<&Permissions>,
+        writer: &mut Writer,
+        audit: &Audit,
         plan: &Plan,
-    ) -> Result<(Option<i64>, Change)> {
-        self.store.sync().await?;
-        let plan = Arc::clone(plan);
-        self.compute(caller, move |store| {
-            let base = store.state().last_offset;
-            Ok((base, plan(store)?))
-        })
-        .await
+        planned: Planned,
+        deadline: Instant,
+    ) -> Result<Option<Value>> {
+        let mut planned = Some(planned).filter(|(base, _)| *base == self.store.state().last_offset);
+        let mut backoff_ms = 10;
+        loop {
+            if planned.is_none() {
+                let synced = timeout_at(deadline, self.store.sync()).await;
+                synced.map_err(|elapsed| error!(TIMEOUT, "The write timed out: {elapsed}"))??;
+                let (store, work) = (Arc::clone(&self.store), planning(plan, Parsing::Forbidden));
+                planned = spawn_blocking(move || work(&store)).await.map_err(internal)??;
+            }
+            let Some((base, change)) = planned.take() else { return Ok(None) };
+            if change.records.is_empty() {
+                return Ok(Some(change.response));
+            }
+            let cause = match writer.append(base, &change.records).await {
+                Ok(()) => {
+                    audit.log(&change.response);
+                    return Ok(Some(change.response));
+                }
+                Err(AppendError::Fatal(error)) => return Err(error),
+                Err(AppendError::Retry(cause)) => cause,
+            };
+            self.store.metrics.count("write_retries");
+            tracing::debug!(cause, "retrying a write to the schema registry");
+            // Jitter keeps two instances from fencing each other repeatedly.
+            let random = self.store.bridge.run(async |session| session.world.random()).await?;
+            sleep(Duration::from_millis(random % u64::from(backoff_ms))).await;
+            backoff_ms = MAX_RETRY_BACKOFF_MS.min(2 * backoff_ms);
+            if Instant::now() >= deadline {
+                return Err(error!(TIMEOUT, "The write timed out: {cause}"));
+            }
+        }
     }
 }
 
-type Plan = Arc<dyn Fn(&Store) -> Result<Change> + Send + Sync>;
+/// Whether a plan may parse schemas. It may not while all other writes wait for it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Parsing {
+    Allowed,
+    Forbidden,
+}
+
+/// Validates a change. Returns `None` if that would need parsing that is forbidden.
+type Plan = Arc<dyn Fn(&Store, Parsing) -> Result<Option<Change>> + Send + Sync>;
+
+/// The last offset of the state before a change was validated, and the change.
+type Planned = (Option<i64>, Change);
+
+fn planning(
+    plan: &Plan,
+    parsing: Parsing,
+) -> impl FnOnce(&Store) -> Result<Option<Planned>> + Send + use<> {
+    let plan = Arc::clone(plan);
+    move |store| {
+        let base = store.state().last_offset;
+        Ok(plan(store, parsing)?.map(|change| (base, change)))
+    }
+}
 
 fn internal(cause: impl std::fmt::Display) -> ApiError {
     ApiError::new(500, cause)

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
@@ -18,13 +18,46 @@ pub(crate) struct SchemaReference {
     pub(crate) version: i32,
 }
 
+/// A JSON value that is kept as text, because a tree can take a hundred times the memory.
+#[derive(Clone, Debug)]
+pub(crate) struct JsonText(Arc<str>);
+
+impl JsonText {
+    pub(crate) fn new(value: &Value) -> Self {
+        Self(value.to_string().into())
+    }
+
+    pub(crate) fn value(&self) -> Value {
+        serde_json::from_str(&self.0).expect("the text was written from a parsed value")
+    }
+}
+
+impl PartialEq for JsonText {
+    fn eq(&self, other: &Self) -> bool {
+        // The order of fields does not matter.
+        self.0 == other.0 || self.0.len() == other.0.len() && self.value() == other.value()
+    }
+}
+
+impl Serialize for JsonText {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.value().serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for JsonText {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Ok(Self::new(&Value::deserialize(deserializer)?))
+    }
+}
+
 /// Everything that a schema id stands for.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Definition {
     pub(crate) schema_type: String,
     pub(crate) references: Vec<SchemaReference>,
-    pub(crate) metadata: Option<Box<Value>>,
-    pub(crate) rule_set: Option<Box<Value>>,
+    pub(crate) metadata: Option<JsonText>,
+    pub(crate) rule_set: Option<JsonText>,
     pub(crate) text: String,
 }
 
@@ -113,15 +146,22 @@ struct SchemaValue {
     #[serde(skip_serializing_if = "Option::is_none")]
     references: Option<Vec<SchemaReference>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    metadata: Option<Box<Value>>,
+    metadata: Option<JsonText>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    rule_set: Option<Box<Value>>,
+    rule_set: Option<JsonText>,
     schema: String,
     #[serde(default)]
     deleted: bool,
 }
 
 impl Definition {
+    /// The bytes of all its texts.
+    pub(crate) fn size(&self) -> usize {
+        let references = self.references.iter().map(|it| 64 + it.name.len() + it.subject.len());
+        let contract = [&self.metadata, &self.rule_set].into_iter().flatten().map(|it| it.0.len());
+        self.text.len() + references.chain(contract).sum::<usize>()
+    }
+
     /// The MD5 digest of the text and the references, as in Confluent, and of metadata and rules.
     pub(crate) fn guid(&self) -> Uuid {
         let mut digest = md5::Context::new();
@@ -132,7 +172,7 @@ impl Definition {
             digest.consume(reference.version.to_be_bytes());
         }
         for value in [&self.metadata, &self.rule_set].into_iter().flatten() {
-            let mut value = Value::clone(value);
+            let mut value = value.value();
             value.sort_all_objects();
             digest.consume(value.to_string());
         }
@@ -147,6 +187,15 @@ impl SchemaVersion {
 }
 
 impl Record {
+    /// Whether applying it can make the state larger by more than a few bytes.
+    pub(crate) fn adds_data(&self) -> bool {
+        matches!(
+            self,
+            Self::Schema(SchemaVersion { deleted: false, .. })
+                | Self::Config { config: Some(_), .. }
+        )
+    }
+
     /// Decodes a record; `None` for one that has no effect here, such as an association.
     pub(crate) fn decode(
         key: &[u8],

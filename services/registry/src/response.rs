@@ -3,7 +3,7 @@
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::record::{SchemaReference, SchemaVersion};
+use crate::record::{JsonText, SchemaReference, SchemaVersion};
 
 /// An optional part of a response about a schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,9 +34,9 @@ pub(crate) struct SchemaResponse<'a> {
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     references: &'a [SchemaReference],
     #[serde(skip_serializing_if = "Option::is_none")]
-    metadata: Option<&'a Value>,
+    metadata: Option<&'a JsonText>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    rule_set: Option<&'a Value>,
+    rule_set: Option<&'a JsonText>,
     pub(crate) schema: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     ts: Option<i64>,
@@ -57,8 +57,8 @@ impl<'a> SchemaResponse<'a> {
             guid: schema.guid.to_string(),
             schema_type: &definition.schema_type,
             references: &definition.references,
-            metadata: definition.metadata.as_deref(),
-            rule_set: definition.rule_set.as_deref(),
+            metadata: definition.metadata.as_ref(),
+            rule_set: definition.rule_set.as_ref(),
             schema: &definition.text,
             ts: has_status.then_some(schema.timestamp_ms),
             deleted: has_status.then_some(schema.deleted),

@@ -12,6 +12,9 @@ use crate::subject::{self, DEFAULT_CONTEXT, GLOBAL_SCOPE};
 
 pub(crate) type Stored = Arc<SchemaVersion>;
 
+/// The memory of a version or a JSON object apart from its contents, roughly.
+const ENTRY_BYTES: usize = 640;
+
 /// A version number in a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum VersionSelector {
@@ -26,6 +29,8 @@ struct Index<K>(BTreeMap<(K, Arc<str>, i32), Stored>);
 pub(crate) struct State {
     /// The offset of the last committed record; `None` before the first.
     pub(crate) last_offset: Option<i64>,
+    /// An estimate of the memory of the schemas and configs, in bytes.
+    pub(crate) bytes: usize,
     subjects: BTreeMap<Arc<str>, BTreeMap<i32, Stored>>,
     by_id: Index<(i32, String)>,
     by_guid: Index<Uuid>,
@@ -65,7 +70,11 @@ impl State {
         match record {
             Record::Schema(schema) => self.insert(schema),
             Record::RemoveSchema { subject, version } => self.remove(&subject, version),
-            Record::Config { scope, config } => set(&mut self.configs, scope, config),
+            Record::Config { scope, config } => {
+                self.bytes += config.as_ref().map_or(0, object_bytes);
+                self.bytes -= self.configs.get(&scope).map_or(0, object_bytes);
+                set(&mut self.configs, scope, config);
+            }
             Record::Mode { scope, mode } => set(&mut self.modes, scope, mode),
             Record::DeleteSubject { subject, version } => {
                 let live = self.versions(&subject, false).filter(|it| it.version <= version);
@@ -106,6 +115,8 @@ impl State {
     }
 
     fn index(&mut self, schema: &Stored, is_present: bool) {
+        let bytes = ENTRY_BYTES + schema.subject.len() + schema.definition.size();
+        self.bytes = if is_present { self.bytes + bytes } else { self.bytes - bytes };
         let context = subject::split(&schema.subject).0;
         self.by_id.set((schema.id, context.to_owned()), schema, is_present);
         self.by_guid.set(schema.guid, schema, is_present);
@@ -282,6 +293,20 @@ impl State {
             Record::MaxIds(_) => Vec::new(),
         }
     }
+}
+
+fn object_bytes(object: &Config) -> usize {
+    ENTRY_BYTES + object.iter().map(|(key, value)| key.len() + value_bytes(value)).sum::<usize>()
+}
+
+fn value_bytes(value: &Value) -> usize {
+    2 * size_of::<Value>()
+        + match value {
+            Value::Object(object) => object_bytes(object),
+            Value::Array(items) => items.iter().map(value_bytes).sum(),
+            Value::String(text) => text.len(),
+            Value::Null | Value::Bool(_) | Value::Number(_) => 0,
+        }
 }
 
 fn set<T>(map: &mut BTreeMap<String, T>, scope: String, value: Option<T>) {

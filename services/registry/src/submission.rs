@@ -12,11 +12,13 @@ use serde_json::{Value, json};
 use service_http::Permissions;
 use service_schemas::limits::MAX_REFERENCES;
 use service_schemas::{CompatibilityLevel, Reference, Schema, SchemaType, check_compatibility};
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use crate::Parsing;
 use crate::changes::{Change, require_writable};
 use crate::error::{Result, error, invalid_schema, schema_not_found};
-use crate::record::{Definition, Mode, Record, SchemaReference, SchemaVersion};
+use crate::record::{Config, Definition, JsonText, Mode, Record, SchemaReference, SchemaVersion};
 use crate::response::{ALL_FIELDS, Field, schema_json};
 use crate::state::{State, Stored, VersionSelector};
 use crate::store::Store;
@@ -43,6 +45,23 @@ pub(crate) struct Submission {
     pub(crate) permissions: Permissions,
     /// No further version is parsed after this time.
     pub(crate) deadline: Instant,
+    /// The definition that a registration has found to be new and valid, and on which state.
+    pub(crate) checked: Mutex<Option<(Inputs, Arc<Definition>)>>,
+}
+
+/// The part of the state on which the validity of a new schema depends.
+pub(crate) struct Inputs {
+    config: Config,
+    mode: Mode,
+    /// The subject's versions and the schema's references. A change replaces their allocations.
+    versions: Vec<Stored>,
+}
+
+impl PartialEq for Inputs {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.config, self.mode) == (&other.config, other.mode)
+            && self.versions.iter().map(Arc::as_ptr).eq(other.versions.iter().map(Arc::as_ptr))
+    }
 }
 
 /// A submitted schema after parsing.
@@ -150,16 +169,23 @@ impl Submission {
         self.violations(store, &self.parse(store)?.schema, &previous)
     }
 
-    /// `POST /subjects/{subject}/versions`.
-    pub(crate) fn register(&self, store: &Store) -> Result<Change> {
+    /// `POST /subjects/{subject}/versions`. Without `parsing`, returns `None` unless an earlier
+    /// call has checked the schema against the same [`Inputs`]. Blocks the thread.
+    pub(crate) fn register(&self, store: &Store, parsing: Parsing) -> Result<Option<Change>> {
         let subject = self.subject.as_str();
-        let (context, name) = subject::split(subject);
+        let (_, name) = subject::split(subject);
         if name.is_empty() || subject.starts_with(ANY_CONTEXT) || subject.starts_with(GLOBAL_SCOPE)
         {
             return Err(error!(INVALID_SUBJECT, "The subject {subject:?} is empty or reserved."));
         }
-        let id = self.request.id.filter(|id| *id >= 0);
-        let version = self.request.version.filter(|version| *version > 0);
+        let (mut checked, inputs) = (self.checked.blocking_lock(), self.inputs(&store.state()));
+        if let Some((_, definition)) = checked.as_ref().filter(|(known, _)| *known == inputs) {
+            return self.add_version(&store.state(), Arc::clone(definition)).map(Some);
+        }
+        if parsing == Parsing::Forbidden {
+            return Ok(None);
+        }
+        let (id, version) = self.id_and_version();
         let mut candidate = self.parse(store)?;
         if let Some(found) = self.find(store, &candidate, false)?
             && id.is_none_or(|id| id == found.id)
@@ -168,7 +194,7 @@ impl Submission {
             // Confluent adds the status only if the request has a version.
             let fields = [Field::Id, Field::Version, Field::Status];
             let fields = if self.request.version.is_some() { &fields[..] } else { &fields[..2] };
-            return Ok(Change { records: Vec::new(), response: schema_json(&found, fields) });
+            return Ok(Some(Change { records: Vec::new(), response: schema_json(&found, fields) }));
         }
         let is_import = require_writable(&store.state(), subject)? == Mode::Import;
         if is_import != id.is_some() {
@@ -180,9 +206,36 @@ impl Submission {
         if !is_import {
             self.prepare_new_version(store, &mut candidate)?;
         }
+        let (definition, state) = (Arc::new(candidate.definition), store.state());
+        // A version that was the latest only during the parsing has left no trace in the inputs.
+        let exists = |reference| resolve(&state, subject, reference, is_import).is_ok();
+        if self.inputs(&state) == inputs && definition.references.iter().all(exists) {
+            *checked = Some((inputs, Arc::clone(&definition)));
+        }
+        self.add_version(&state, definition).map(Some)
+    }
 
-        let state = store.state();
-        let definition = Arc::new(candidate.definition);
+    fn id_and_version(&self) -> (Option<i32>, Option<i32>) {
+        (self.request.id.filter(|id| *id >= 0), self.request.version.filter(|it| *it > 0))
+    }
+
+    fn inputs(&self, state: &State) -> Inputs {
+        let references = self.request.references.as_deref().unwrap_or_default();
+        let mut versions: Vec<_> = state.versions(&self.subject, true).cloned().collect();
+        // A reference that cannot be resolved makes the schema invalid, so nothing is cached.
+        let dependencies = Dependencies::of(state, &self.subject, references).unwrap_or_default();
+        versions.extend(dependencies.resolved.into_iter().map(|(_, target)| target));
+        // The dependencies skip a reference whose name has occurred before.
+        versions.extend(references.iter().flat_map(|it| resolve(state, &self.subject, it, true)));
+        let (config, mode) =
+            (state.effective_config(&self.subject), state.effective_mode(&self.subject));
+        Inputs { config, mode, versions }
+    }
+
+    /// Chooses the id and the version of a valid, new `definition`.
+    fn add_version(&self, state: &State, definition: Arc<Definition>) -> Result<Change> {
+        let (subject, (id, version)) = (self.subject.as_str(), self.id_and_version());
+        let (context, is_import) = (subject::split(subject).0, id.is_some());
         let guid = definition.guid();
         let is_same =
             |it: &&Stored| subject::split(&it.subject).0 == context && it.definition == definition;
@@ -380,8 +433,8 @@ fn next(current: i32, what: &str) -> Result<i32> {
 }
 
 /// Clients differ in whether they omit an unset field or send `null`.
-fn without_nulls(mut object: Box<Value>) -> Option<Box<Value>> {
+fn without_nulls(mut object: Box<Value>) -> Option<JsonText> {
     let fields = object.as_object_mut()?;
     fields.retain(|_, value| !value.is_null());
-    (!fields.is_empty()).then_some(object)
+    (!fields.is_empty()).then(|| JsonText::new(&object))
 }

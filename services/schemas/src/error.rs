@@ -21,6 +21,9 @@ pub enum Error {
         /// The largest permitted count.
         limit: usize,
     },
+    /// The result is no longer needed; see [`cancellable`](crate::limits::cancellable).
+    #[error("the operation was cancelled")]
+    Cancelled,
     /// The record does not match the schema.
     #[error("invalid record{}{path}: {reason}", if path.is_empty() { "" } else { " at " })]
     InvalidData {

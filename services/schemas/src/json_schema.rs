@@ -3,6 +3,7 @@
 
 mod compare;
 mod load;
+mod pattern;
 mod shape;
 mod validate;
 
@@ -22,7 +23,7 @@ pub(crate) struct JsonSchema {
     document: Json,
     nodes: Vec<Node>,
     /// Compiled when the first record is encoded; the registry itself never needs it.
-    validator: OnceLock<Result<jsonschema::Validator>>,
+    validator: OnceLock<Result<validate::Validator>>,
 }
 
 /// A schema or subschema.

@@ -1,6 +1,7 @@
 //! Bounds on untrusted input. Exceeding one gives [`Error::LimitExceeded`].
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::sync::Weak;
 
 use crate::error::{Error, Result};
 
@@ -36,6 +37,22 @@ pub const MAX_STEPS: usize = 4_000_000;
 /// Incompatibilities that one check reports. Further ones are omitted without an error.
 pub const MAX_INCOMPATIBILITIES: usize = 100;
 
+/// The steps between two checks for cancellation.
+const CANCELLATION_STEPS: usize = 4096;
+
+thread_local! {
+    static WAITER: RefCell<Option<Weak<()>>> = const { RefCell::new(None) };
+}
+
+/// Runs `work`, in which the operations of this crate fail with [`Error::Cancelled`] once `waiter`
+/// has been dropped. A schema that was used in cancelled work must be dropped too.
+pub fn cancellable<T>(waiter: Weak<()>, work: impl FnOnce() -> T) -> T {
+    let outer = WAITER.replace(Some(waiter));
+    let result = work();
+    WAITER.set(outer);
+    result
+}
+
 pub(crate) fn at_most(count: usize, limit: usize, what: &'static str) -> Result<()> {
     if count > limit { Err(Error::LimitExceeded { what, limit }) } else { Ok(()) }
 }
@@ -65,7 +82,12 @@ impl WorkBudget {
     }
 
     pub(crate) fn spend(&self, steps: usize) -> Result<()> {
-        self.steps.set(self.steps.get().saturating_add(steps));
+        let before = self.steps.replace(self.steps.get().saturating_add(steps));
+        if before / CANCELLATION_STEPS != self.steps.get() / CANCELLATION_STEPS
+            && WAITER.with_borrow(|waiter| waiter.as_ref().is_some_and(|it| it.strong_count() == 0))
+        {
+            return Err(Error::Cancelled);
+        }
         at_most(self.steps.get(), self.limit, "processing steps")
     }
 

@@ -36,6 +36,8 @@ pub(crate) struct ProtobufSchema {
     files: Vec<File>,
     /// Built on first use. Parsing text, printing and comparing do not need it.
     pool: OnceLock<Result<DescriptorPool>>,
+    /// The number of fields in the largest oneof of the pool.
+    largest_oneof: OnceLock<usize>,
 }
 
 impl ProtobufSchema {
@@ -45,7 +47,7 @@ impl ProtobufSchema {
             Loader { references, files: Vec::new(), started: BTreeSet::new(), budget: &budget };
         loader.load(MAIN_FILE, text)?;
         Symbols::new(&loader.files, &budget)?.validate()?;
-        Ok(Self { files: loader.files, pool: OnceLock::new() })
+        Ok(Self { files: loader.files, pool: OnceLock::new(), largest_oneof: OnceLock::new() })
     }
 
     pub(crate) fn print(&self, normalize: bool) -> Result<String> {

@@ -84,6 +84,20 @@ fn the_services_process_is_restarted_and_ends_with_its_broker() {
 }
 
 #[test]
+fn a_hung_services_process_is_restarted() {
+    if is_apache_kafka() {
+        return;
+    }
+    let (fixture, registry) = start("services-hung", PORTS);
+    registry.register("s", &avro(&["s"]));
+    signal(services_pid(&fixture, 0), "STOP").unwrap();
+    services_pid(&fixture, 1);
+    fixture.await_log("the schema registry has not responded for 30s");
+    assert_eq!(registry.get("/subjects"), json!(["s"]));
+    fixture.finish();
+}
+
+#[test]
 fn large_records_are_bounded_and_exhausted_memory_restarts_only_the_services() {
     if is_apache_kafka() {
         return;
@@ -115,6 +129,85 @@ fn large_records_are_bounded_and_exhausted_memory_restarts_only_the_services() {
     services_pid(&fixture, 1);
     fixture.await_log("memory allocation of");
     assert_eq!(registry.get("/subjects"), json!(["t-value"]));
+    fixture.finish();
+}
+
+#[test]
+fn inherited_metadata_fills_the_registry_without_ending_its_process() {
+    if is_apache_kafka() {
+        return;
+    }
+    let (fixture, registry) =
+        start("registry-full", &format!("services-memory = \"128MiB\"\n{PORTS}"));
+    let schema = |number: usize| {
+        let record =
+            json!({ "type": "record", "name": "R", "doc": number.to_string(), "fields": [] });
+        json!({ "schema": record.to_string() })
+    };
+    let mut first = schema(0);
+    first["metadata"] = json!({ "properties": { "a": "x".repeat(900_000) } });
+    registry.register("s", &first);
+    let register =
+        |number| registry.try_call("POST /subjects/s/versions", &schema(number)).unwrap();
+    let rejected =
+        (1..100).find(|number| register(*number).status != 200).expect("the limit is reached");
+    assert!(rejected > 64, "{rejected}");
+    assert_eq!(registry.code("POST /subjects/s/versions", &schema(100)), 42209);
+    assert_eq!(registry.code("GET /schemas", &Value::Null), 42209);
+    registry.register("s", &first);
+
+    for request in ["DELETE /subjects/s/versions/2", "DELETE /subjects/s/versions/2?permanent=true"]
+    {
+        assert_eq!(registry.try_call(request, &Value::Null).unwrap().status, 200);
+    }
+    assert_eq!(register(100).status, 200);
+    services_pid(&fixture, 0);
+    fixture.finish();
+}
+
+#[test]
+fn an_address_may_leave_only_some_large_responses_unread() {
+    if is_apache_kafka() {
+        return;
+    }
+    let (fixture, _) = start("unread-responses", PORTS);
+    let console = Registry::listening(&fixture.plan.log, "console");
+    let mut producer = fixture.topic("t", &[]);
+    assert_eq!(producer.produce("t", 0, &batch_of(&vec![b'x'; 50 << 20])).unwrap().0, 0);
+    let download = || {
+        let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, console.port)).unwrap();
+        let request = "GET /api/v1/topics/t/records/0/0/value HTTP/1.1\r\nHost: localhost\r\n\r\n";
+        stream.write_all(request.as_bytes()).unwrap();
+        let mut line = [0; 12];
+        stream.read_exact(&mut line).unwrap();
+        (String::from_utf8_lossy(&line[9..]).into_owned(), stream)
+    };
+    let unread = [download(), download(), download()];
+    assert_eq!(unread.each_ref().map(|it| &*it.0), ["200", "200", "429"]);
+    drop(unread);
+    eventually("the memory is released", || download().0 == "200");
+    fixture.finish();
+}
+
+#[test]
+fn a_validation_is_not_reused_after_its_subject_has_changed() {
+    if is_apache_kafka() {
+        return;
+    }
+    let (fixture, registry) = start("registry-races", PORTS);
+    for round in 0..10 {
+        // No two of these schemas are compatible, so the subject accepts only the first.
+        let register = |size: usize| {
+            let schema = json!({ "type": "fixed", "name": "F", "size": size }).to_string();
+            registry.register(&format!("other-{round}-{size}"), &avro(&["a"]));
+            let request = format!("POST /subjects/s{round}/versions");
+            registry.try_call(&request, &json!({ "schema": schema })).unwrap();
+        };
+        std::thread::scope(|scope| {
+            (1..=8).for_each(|size| drop(scope.spawn(move || register(size))));
+        });
+        assert_eq!(registry.get(&format!("/subjects/s{round}/versions")), json!([1]));
+    }
     fixture.finish();
 }
 

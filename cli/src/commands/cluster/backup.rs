@@ -99,13 +99,13 @@ async fn fetch(
     let cluster = cluster.unwrap_or_else(|| Cluster::unconnected(world, config));
     addresses.extend(cluster.view().brokers.iter().map(client::Broker::address));
     let (admin, query) = (Admin::new(&cluster), BackupQuery { version_only: true });
-    let mut responded = Vec::new();
+    let (mut responded, mut silent) = (Vec::new(), Vec::new());
     let mut error = CliError::Unfinished("no broker responded in time".to_owned());
     for address in &addresses {
         match world.timeout(VERSION_TIMEOUT, admin.inspect_at(address, &query)).await {
             Ok(Ok(report)) => responded.push((report.version, report.broker, address)),
             Ok(Err(failure)) => error = failure.into(),
-            Err(_elapsed) => {}
+            Err(_elapsed) => silent.push(address.as_str()),
         }
     }
     responded.sort_unstable();
@@ -119,7 +119,12 @@ async fn fetch(
                     code: ErrorCode::ClusterAuthorizationFailed, ..
                 },
             ) => {
-                error = denied.into();
+                error = match silent.join(", ").as_str() {
+                    "" => denied.into(),
+                    silent => CliError::Unfinished(format!(
+                        "no response from {silent}, and the other brokers refuse: {denied}"
+                    )),
+                };
             }
             Err(failure) => return Err(failure.into()),
         }

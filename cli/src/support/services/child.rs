@@ -9,7 +9,7 @@ use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendFlag
 use rustix::process::{self, Resource, Rlimit, Signal};
 use service_http::Server;
 
-use super::{CONFIG_VARIABLE, LocalBroker, ServicesConfig};
+use super::{CONFIG_VARIABLE, HEARTBEAT_INTERVAL, LocalBroker, ServicesConfig};
 use crate::support::error::CliError;
 use crate::support::serve::parse_io;
 
@@ -64,6 +64,13 @@ fn restrict(memory_bytes: u64) -> io::Result<()> {
 fn receive_connections(servers: &[Option<Server>]) -> rustix::io::Result<()> {
     let channel = io::stdin();
     send(&channel, &[1], SendFlags::NOSIGNAL)?;
+    for (service, server) in (0..).zip(servers) {
+        let Some(server) = server else { continue };
+        server.on_interval(HEARTBEAT_INTERVAL, move || {
+            // This fails only if the broker is paused or has ended.
+            let _sent = send(io::stdin(), &[service], SendFlags::NOSIGNAL | SendFlags::DONTWAIT);
+        });
+    }
     loop {
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let (mut service, mut control) = ([0], RecvAncillaryBuffer::new(&mut space));

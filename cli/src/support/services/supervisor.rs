@@ -18,15 +18,16 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::retry_on_intr;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 
-use super::{CONFIG_VARIABLE, HttpListener, LocalBroker, ServicesConfig};
+use super::{CONFIG_VARIABLE, HEARTBEAT_INTERVAL, HttpListener, LocalBroker, ServicesConfig};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// A process that ran for this long is restarted after the minimum backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(60);
 const START_TIMEOUT: Duration = Duration::from_secs(60);
-/// How often the memory use of the process is read.
-const MEMORY_INTERVAL: Duration = Duration::from_secs(5);
+/// A service that sends no heartbeat for more checks than this is hung. Counting checks instead of
+/// time keeps a pause of the whole machine from counting.
+const MISSED_HEARTBEATS_MAX: u32 = 6;
 /// How long the process may take to write its last log lines.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -117,7 +118,7 @@ impl Shared {
         SERVICES_STATUS.pid.store(0, Ordering::Relaxed);
         SERVICES_STATUS.memory_bytes.store(0, Ordering::Relaxed);
         // The process exits at the end of its input, and its exit ends this read.
-        drop(channel.shutdown(Shutdown::Write).and_then(|()| channel.read_exact(&mut [0; 2])));
+        drop(channel.shutdown(Shutdown::Write).and_then(|()| channel.read_to_end(&mut Vec::new())));
         child.kill()?;
         forwarded.and(child.wait())
     }
@@ -132,7 +133,7 @@ impl Shared {
         command.spawn()
     }
 
-    /// Returns when the process has closed `channel` or the broker stops.
+    /// Returns when the process has closed `channel` or the broker stops. Fails if it hangs.
     fn forward_connections(&self, mut channel: &UnixStream, pid: u32) -> io::Result<()> {
         let stop = PollFd::new(&self.control, PollFlags::IN);
         let mut sources = vec![stop.clone(), PollFd::new(channel, PollFlags::IN)];
@@ -146,19 +147,32 @@ impl Shared {
         SERVICES_STATUS.pid.store(pid, Ordering::Relaxed);
         tracing::debug!(pid, "the services process is ready");
         sources.extend(self.listeners.iter().map(|it| PollFd::new(&it.socket, PollFlags::IN)));
-        let mut sampled = None;
+        let (mut checked, mut missed) = (None, [0; 2]);
         loop {
-            // While the process is behind, connections stay in the listeners' backlogs.
-            wait(&mut [stop.clone(), PollFd::new(channel, PollFlags::OUT)], None)?;
-            wait(&mut sources, Some(MEMORY_INTERVAL))?;
-            if sampled.is_none_or(|at: Instant| at.elapsed() >= MEMORY_INTERVAL) {
-                sampled = Some(Instant::now());
+            if checked.is_none_or(|at: Instant| at.elapsed() >= HEARTBEAT_INTERVAL) {
+                checked = Some(Instant::now());
                 SERVICES_STATUS.memory_bytes.store(data_bytes(pid).unwrap_or(0), Ordering::Relaxed);
+                self.count_missed_heartbeat(&mut missed)?;
             }
-            let (ends, listeners) = sources.split_at(2);
-            if ends.iter().any(is_ready) {
+            let timeout = checked.map(|at| HEARTBEAT_INTERVAL.saturating_sub(at.elapsed()));
+            // While the process is behind, connections stay in the listeners' backlogs.
+            let mut capacity = [stop.clone(), PollFd::new(channel, PollFlags::OUT)];
+            wait(&mut capacity, timeout)?;
+            let has_capacity = is_ready(&capacity[1]);
+            wait(&mut sources, if has_capacity { timeout } else { Some(Duration::ZERO) })?;
+            if is_ready(&sources[0]) {
                 return Ok(());
             }
+            if is_ready(&sources[1]) {
+                let mut heartbeats = [0; 64];
+                let Ok(count @ 1..) = channel.read(&mut heartbeats) else { return Ok(()) };
+                for (service, missed) in (0..).zip(&mut missed) {
+                    if heartbeats[..count].contains(&service) {
+                        *missed = 0;
+                    }
+                }
+            }
+            let listeners = if has_capacity { &sources[2..] } else { &[] };
             for (listener, _) in self.listeners.iter().zip(listeners).filter(|it| is_ready(it.1)) {
                 if let Err(error) = forward(listener, channel)
                     && error.kind() != io::ErrorKind::WouldBlock
@@ -169,6 +183,18 @@ impl Shared {
                 }
             }
         }
+    }
+
+    /// `missed` counts the checks since each service's last heartbeat.
+    fn count_missed_heartbeat(&self, missed: &mut [u32; 2]) -> io::Result<()> {
+        for HttpListener { service, .. } in &self.listeners {
+            missed[*service as usize] += 1;
+            if missed[*service as usize] > MISSED_HEARTBEATS_MAX {
+                let (name, time) = (service.name(), HEARTBEAT_INTERVAL * MISSED_HEARTBEATS_MAX);
+                return Err(io::Error::other(format!("the {name} has not responded for {time:?}")));
+            }
+        }
+        Ok(())
     }
 
     fn stops_within(&self, timeout: Duration) -> bool {

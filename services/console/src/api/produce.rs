@@ -5,8 +5,8 @@ use std::time::Duration;
 use axum::response::Response;
 use client::{Header, Producer, ProducerConfig, Receipt, Record};
 use protocol::schema_id::{RecordPart, SchemaId};
-use serde::de::IgnoredAny;
-use serde::{Deserialize, Serialize};
+use serde::de::{self, IgnoredAny, MapAccess, Unexpected, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::ToSchema;
 
 use super::subjects::escape;
@@ -22,15 +22,39 @@ const MAX_COPIED_BYTES: usize = 64 << 20;
 const DLQ_HEADER_PREFIX: &str = "__dlq.errors.";
 
 /// Bytes, as UTF-8 text or in base64.
-#[derive(Deserialize, ToSchema)]
-#[serde(
-    untagged,
-    expecting = "expected a string, null or {\"base64\": \"...\"}; JSON must be \
-                               sent as a string"
-)]
+#[derive(Serialize, ToSchema)]
+#[serde(untagged)]
 enum Data {
     Text(String),
     Binary { base64: String },
+}
+
+// Not derived: an untagged enum first parses any JSON into a tree.
+impl<'de> Deserialize<'de> for Data {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(DataVisitor)
+    }
+}
+
+struct DataVisitor;
+
+impl<'de> Visitor<'de> for DataVisitor {
+    type Value = Data;
+
+    fn expecting(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str(r#"a string, null or {"base64": "..."}; JSON must be sent as a string"#)
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<Data, E> {
+        Ok(Data::Text(text.to_owned()))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Data, A::Error> {
+        if fields.next_key::<String>()?.is_none_or(|key| key != "base64") {
+            return Err(de::Error::invalid_type(Unexpected::Map, &self));
+        }
+        Ok(Data::Binary { base64: fields.next_value()? })
+    }
 }
 
 impl Data {
@@ -294,7 +318,7 @@ async fn encode(
     part: RecordPart,
     subject: &str,
 ) -> Result<Vec<Result<Outgoing>>> {
-    let _permit = request.reader_permit().await?;
+    request.acquire_reader_permit().await?;
     let path = format!("/subjects/{}/versions/latest", escape(subject));
     let id = request.registry(RegistryRequest::Get(path)).await?["id"].as_i64();
     let id = id.and_then(|id| i32::try_from(id).ok()).unwrap_or(0);

@@ -13,7 +13,7 @@ use crate::records::cursor::{self, OffsetRange};
 use crate::records::filter::Filter;
 use crate::records::reader::{Entry, Reader, Visitor};
 use crate::records::scan::{self, SCAN_BYTES, SCAN_TIME, Selection};
-use crate::records::view::{RecordRow, View, export_line};
+use crate::records::view::{ExportedRecord, RecordRow, View};
 use crate::request::{Int64, Request};
 
 const MAX_PAGE_RECORDS: usize = 500;
@@ -54,12 +54,13 @@ fn next_cursor(ranges: &[OffsetRange]) -> Option<String> {
 #[utoipa::path(get, path = "/topics/{topic}/records", responses((status = 200, body = RecordPage)),
     params(Selection, Filter, ("limit" = Option<u32>, Query, minimum = 1, maximum = 500)))]
 pub(crate) async fn list_records(request: &Request) -> Result<Response> {
-    let (selection, filter) = (Selection::parse(request), Filter::parse(request)?);
+    let selection = Selection::parse(request);
     let limit = request.parameter("limit")?.unwrap_or(50);
     if !(1..=MAX_PAGE_RECORDS).contains(&limit) {
         return Err(Error::invalid(format_args!("limit must be 1 to {MAX_PAGE_RECORDS}")));
     }
     let mut reader = selection.open(request).await?;
+    let filter = Filter::parse(request).await?;
     (reader.is_scan, reader.decodes, reader.filter) = (!filter.is_empty(), true, filter);
     let mut ranges = selection.ranges(&reader).await?;
     let records = scan::page(&reader, &mut ranges, (selection.is_backward(), limit)).await?;
@@ -133,8 +134,9 @@ struct RecordCount {
 #[utoipa::path(get, path = "/topics/{topic}/count", params(Selection, Filter),
     responses((status = 200, body = RecordCount)))]
 pub(crate) async fn count_records(request: &Request) -> Result<Response> {
-    let (selection, filter) = (Selection::parse(request), Filter::parse(request)?);
+    let selection = Selection::parse(request);
     let (mut reader, mut count) = (selection.open(request).await?, 0);
+    let filter = Filter::parse(request).await?;
     (reader.decodes, reader.filter) = (!filter.is_empty(), filter);
     let mut visit = |entry: &Entry<'_>| {
         count += u64::from(entry.marker.is_none());
@@ -151,9 +153,10 @@ pub(crate) async fn count_records(request: &Request) -> Result<Response> {
 #[utoipa::path(get, path = "/topics/{topic}/export", params(Selection, Filter),
     responses((status = 200, content_type = "application/octet-stream")))]
 pub(crate) async fn export_records(request: &Request) -> Result<Response> {
-    let (selection, filter) = (Selection::parse(request), Filter::parse(request)?);
-    let (topic, mut lines) = (request.path(0), String::new());
+    let selection = Selection::parse(request);
+    let (topic, mut records, mut bytes) = (request.path(0), Vec::new(), 0);
     let mut reader = selection.open(request).await?;
+    let filter = Filter::parse(request).await?;
     (reader.decodes, reader.filter) = (!filter.is_empty(), filter);
     let mut too_large = None;
     let mut visit = |entry: &Entry<'_>| {
@@ -162,9 +165,11 @@ pub(crate) async fn export_records(request: &Request) -> Result<Response> {
                 too_large = Some(error);
                 return ControlFlow::Break(());
             }
-            lines += &export_line(topic, entry);
+            let record = ExportedRecord::new(entry);
+            bytes += record.size(topic);
+            records.push(record);
         }
-        if lines.len() < EXPORT_BYTES { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        if bytes < EXPORT_BYTES { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     };
     let ranges = scan_forward(&mut reader, &selection, &mut visit).await?;
     // A download has no place for a warning.
@@ -172,7 +177,14 @@ pub(crate) async fn export_records(request: &Request) -> Result<Response> {
         return Err(error);
     }
     request.audit_read("export", topic);
-    let mut response = download(&format!("{topic}.jsonl"), lines.into_bytes());
+    let name = topic.to_owned();
+    let write = move || {
+        let mut lines = Vec::with_capacity(bytes + bytes / 2);
+        records.into_iter().for_each(|it| it.write_line(&name, &mut lines));
+        lines.shrink_to_fit();
+        lines
+    };
+    let mut response = download(&format!("{topic}.jsonl"), request.blocking(write).await?);
     if let Some(Ok(cursor)) = next_cursor(&ranges).map(HeaderValue::try_from) {
         response.headers_mut().insert("corelog-cursor", cursor);
     }

@@ -4,10 +4,11 @@ use axum::response::Response;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use service_schemas::limits::MAX_REFERENCES;
 use utoipa::ToSchema;
 
 use super::Done;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::records::json::{indent, is_json};
 use crate::registry::RegistryRequest::{Delete, Get, Post};
 use crate::request::{ListParams, Request};
@@ -121,10 +122,17 @@ struct NewSchema {
     /// Each with `name`, `subject` and `version`.
     #[serde(default)]
     #[schema(value_type = Vec<Object>)]
-    references: Vec<Value>,
+    references: Vec<NewReference>,
     /// Only checks the compatibility with the registered versions.
     #[serde(default)]
     dry_run: bool,
+}
+
+#[derive(Deserialize, Serialize)]
+struct NewReference {
+    name: String,
+    subject: String,
+    version: i32,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -141,6 +149,9 @@ struct Registration {
     responses((status = 200, body = Registration)))]
 pub(crate) async fn register_version(request: &Request) -> Result<Response> {
     let NewSchema { schema, schema_type, references, dry_run } = request.body()?;
+    if references.len() > MAX_REFERENCES {
+        return Err(Error::invalid(format_args!("send at most {MAX_REFERENCES} references")));
+    }
     let body = json!({ "schema": schema, "schemaType": schema_type, "references": references });
     let path = format!("/subjects/{}/versions", escape(request.path(0)));
     let path = if dry_run { format!("/compatibility{path}?verbose=true") } else { path };

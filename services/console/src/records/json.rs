@@ -71,39 +71,42 @@ pub(crate) fn indent(json: &str) -> String {
 /// A path such as `$.items[0].price`, with an optional comparison such as `>= 10`.
 #[derive(Debug)]
 pub(crate) struct PathFilter {
-    /// Field names, array indexes or `*`.
-    steps: Vec<String>,
+    /// Field names, array indexes or `*`, each with the index if it is a number.
+    steps: Vec<(String, Option<usize>)>,
     /// The orderings that match, and the literal.
-    comparison: Option<(&'static [Ordering], Scalar)>,
+    comparison: Option<(&'static [Ordering], Literal)>,
 }
 
 #[derive(Debug)]
-enum Scalar {
+enum Literal {
     Text(String),
-    /// A number, `true`, `false` or `null`, as written.
-    Bare(String),
+    /// A number, `true`, `false` or `null`, as written, and its value as an integer and a float.
+    Bare(String, Option<i128>, Option<f64>),
 }
 
-impl Scalar {
-    fn new(token: &str) -> Self {
-        match serde_json::from_str(token) {
+impl Literal {
+    fn new(text: &str) -> Self {
+        match serde_json::from_str(text) {
             Ok(text) => Self::Text(text),
-            Err(_) if is_json(token) || matches!(token, "{" | "[") => Self::Bare(token.to_owned()),
-            Err(_) => Self::Text(token.trim_matches('\'').to_owned()),
+            Err(_) if is_json(text) || matches!(text, "{" | "[") => {
+                Self::Bare(text.to_owned(), text.parse().ok(), text.parse().ok())
+            }
+            Err(_) => Self::Text(text.trim_matches('\'').to_owned()),
         }
     }
 
-    /// Integers are compared exactly. Protobuf's JSON has 64-bit integers as strings, so a string
-    /// in the record can equal a number in the filter.
-    fn compare(&self, literal: &Self) -> Option<Ordering> {
-        match (self, literal) {
-            (Self::Text(a), Self::Text(b)) => Some(a.cmp(b)),
-            (Self::Bare(_), Self::Text(_)) => None,
-            (Self::Bare(a), Self::Bare(b)) if a == b => Some(Ordering::Equal),
-            (Self::Text(a) | Self::Bare(a), Self::Bare(b)) => {
-                match (a.parse::<i128>(), b.parse()) {
-                    (Ok(a), Ok(b)) => Some(a.cmp(&b)),
-                    _ => a.parse::<f64>().ok()?.partial_cmp(&b.parse().ok()?),
+    /// Orders a token of a record relative to this. Integers are compared exactly. Protobuf's JSON
+    /// has 64-bit integers as strings, so a string in the record can equal a number in the filter.
+    fn order_of(&self, token: &str) -> Option<Ordering> {
+        let string = token.starts_with('"').then(|| serde_json::from_str::<String>(token).ok());
+        match (self, string.flatten()) {
+            (Self::Text(literal), string) => Some(string?.cmp(literal)),
+            (Self::Bare(literal, ..), None) if literal == token => Some(Ordering::Equal),
+            (Self::Bare(_, integer, float), string) => {
+                let text = string.as_deref().unwrap_or(token);
+                match text.parse::<i128>().ok().zip(*integer) {
+                    Some((value, integer)) => Some(value.cmp(&integer)),
+                    None => text.parse::<f64>().ok()?.partial_cmp(float.as_ref()?),
                 }
             }
         }
@@ -131,26 +134,35 @@ impl PathFilter {
             _ => return Err(USAGE),
         };
         let steps = path.trim().trim_start_matches('$').split(['.', '[', ']']);
-        let steps: Vec<_> = steps.filter(|it| !it.is_empty()).map(str::to_owned).collect();
+        let steps: Vec<_> =
+            steps.filter(|it| !it.is_empty()).map(|it| (it.to_owned(), it.parse().ok())).collect();
         if steps.len() > Self::MAX_STEPS || orderings.is_empty() != literal.trim().is_empty() {
             return Err(USAGE);
         }
-        let comparison = (!orderings.is_empty()).then(|| (orderings, Scalar::new(literal.trim())));
+        let comparison = (!orderings.is_empty()).then(|| (orderings, Literal::new(literal.trim())));
         Ok(Self { steps, comparison })
     }
 
-    /// Whether any value at the path satisfies the comparison. `json` must be valid.
-    pub(crate) fn matches(&self, json: &str) -> bool {
+    /// Whether any value at the path satisfies the comparison. `json` must be valid. Gives up once
+    /// `is_cancelled` returns true.
+    pub(crate) fn matches(&self, json: &str, is_cancelled: &dyn Fn() -> bool) -> bool {
         let mut tokens = Tokens(json);
-        tokens.next().and_then(|first| self.search(&mut tokens, first, &self.steps)) == Some(true)
+        let first = tokens.next();
+        first.and_then(|it| self.search(&mut tokens, it, &self.steps, is_cancelled)) == Some(true)
     }
 
     /// Searches the value that starts with `first`, and consumes it unless it matches.
-    fn search(&self, tokens: &mut Tokens<'_>, first: &str, steps: &[String]) -> Option<bool> {
-        let Some((step, rest)) = steps.split_first() else {
+    fn search(
+        &self,
+        tokens: &mut Tokens<'_>,
+        first: &str,
+        steps: &[(String, Option<usize>)],
+        is_cancelled: &dyn Fn() -> bool,
+    ) -> Option<bool> {
+        let Some(((step, wanted_index), rest)) = steps.split_first() else {
             tokens.skip_value(first)?;
             return Some(self.comparison.as_ref().is_none_or(|(orderings, literal)| {
-                let ordering = Scalar::new(first).compare(literal);
+                let ordering = literal.order_of(first);
                 ordering.map_or(*orderings == Self::NOT_EQUAL, |it| orderings.contains(&it))
             }));
         };
@@ -162,11 +174,12 @@ impl PathFilter {
             let mut token = tokens.next()?;
             let is_selected = match token {
                 "}" | "]" => return Some(false),
+                "," if is_cancelled() => return None,
                 "," => {
                     index += 1;
                     continue;
                 }
-                _ if first == "[" => step.parse() == Ok(index),
+                _ if first == "[" => *wanted_index == Some(index),
                 key => {
                     token = tokens.nth(1)?;
                     let plain = key.get(1..key.len() - 1).filter(|it| !it.contains('\\'));
@@ -177,7 +190,7 @@ impl PathFilter {
             };
             if !is_selected && step != "*" {
                 tokens.skip_value(token)?;
-            } else if self.search(tokens, token, rest)? {
+            } else if self.search(tokens, token, rest, is_cancelled)? {
                 return Some(true);
             }
         }
@@ -216,8 +229,13 @@ mod tests {
             ("$.s.t", false),
             ("$.missing != 1", false),
         ] {
-            assert_eq!(PathFilter::parse(filter).unwrap().matches(json), expected, "{filter}");
+            assert_eq!(
+                PathFilter::parse(filter).unwrap().matches(json, &|| false),
+                expected,
+                "{filter}"
+            );
         }
+        assert!(!PathFilter::parse("$.s").unwrap().matches(json, &|| true));
         assert!(PathFilter::parse("$.a =").is_err() && PathFilter::parse("$.a => 1").is_err());
     }
 }

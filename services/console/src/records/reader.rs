@@ -15,7 +15,6 @@ use protocol::batch::records::{Record, Records};
 use protocol::batch::{CheckedBatch, RawBatch};
 use protocol::schema_id::{RecordPart, SchemaId};
 use runtime::Nanos;
-use service_http::KeyedPermit;
 use service_schemas::{Schema, SchemaType};
 
 use super::cursor::OffsetRange;
@@ -34,9 +33,12 @@ const MAX_FAILED_LOOKUPS: usize = 16;
 /// The time for the records of one batch if the budget has less left. A small compressed batch can
 /// have millions of records that are slow to decode or match.
 const BATCH_TIME: Duration = Duration::from_secs(1);
-/// An export or a copy holds several times a record's size, and more for each header.
+/// An export or a copy holds several times a record's size.
 const MAX_WHOLE_BYTES: usize = 64 << 20;
-const MAX_WHOLE_HEADERS: usize = 10_000;
+/// The headers of a record that are searched, exported or copied.
+pub(crate) const MAX_HEADERS: usize = 10_000;
+/// The pause for each header of a record that has more. It is several times as long as parsing it.
+const HEADER_PAUSE: Duration = Duration::from_nanos(30);
 const MIN_FETCH_BYTES: u64 = 16 << 10;
 const MAX_FETCH_BYTES: u64 = 1 << 20;
 
@@ -79,7 +81,7 @@ impl Entry<'_> {
     pub(crate) fn check_size(&self) -> Result<()> {
         let Record { offset, key, value, headers, .. } = self.record;
         let fields = headers.iter().flat_map(|it| [Some(it.key), it.value]).chain([key, value]);
-        if headers.len() <= MAX_WHOLE_HEADERS
+        if headers.len() <= MAX_HEADERS
             && fields.flatten().map(<[u8]>::len).sum::<usize>() <= MAX_WHOLE_BYTES
         {
             return Ok(());
@@ -87,7 +89,7 @@ impl Entry<'_> {
         let partition = self.partition;
         let message = format!(
             "the record at offset {offset} of partition {partition} has more than 64 MiB or \
-             {MAX_WHOLE_HEADERS} headers; read it with corelog consume"
+             {MAX_HEADERS} headers; read it with corelog consume"
         );
         Err(Error::new(413, message))
     }
@@ -97,7 +99,8 @@ impl Entry<'_> {
 /// followed by Protobuf's message indexes.
 fn split<'a>(record: &Record<'a>, part: RecordPart) -> Option<(SchemaId, [&'a [u8]; 2])> {
     let data = if part == RecordPart::Key { record.key } else { record.value }?;
-    let header = part.id_header(&record.headers);
+    let header = (record.headers.len() <= MAX_HEADERS).then(|| part.id_header(&record.headers));
+    let header = header.flatten();
     let (id, rest) = SchemaId::split(header.unwrap_or(data))?;
     let pieces = if header.is_some() { [rest, data] } else { [&[][..], rest] };
     (id != SchemaId::Number(0)).then_some((id, pieces))
@@ -126,7 +129,7 @@ pub(crate) struct Reader<'a> {
     /// Whether schemas are fetched from the registry.
     pub(crate) decodes: bool,
     /// Only the entries that match are visited.
-    pub(crate) filter: Filter,
+    pub(crate) filter: Arc<Filter>,
     /// The size of the visited batches, decompressed.
     pub(crate) scanned_bytes: Cell<u64>,
     pub(crate) scanned_records: Cell<u64>,
@@ -138,13 +141,13 @@ pub(crate) struct Reader<'a> {
     /// The memory of the value schemas and of the key schemas.
     schema_bytes: [Cell<usize>; 2],
     failed_lookups: Cell<usize>,
-    _permit: KeyedPermit,
 }
 
 impl<'a> Reader<'a> {
     /// Looks up the partitions and offsets of `topic`. `shows_all` selects `read_uncommitted`.
     pub(crate) async fn open(request: &'a Request, topic: &str, shows_all: bool) -> Result<Self> {
-        let (admin, permit) = (Admin::new(&request.identity.data), request.reader_permit().await?);
+        request.acquire_reader_permit().await?;
+        let admin = Admin::new(&request.identity.data);
         let view = admin.describe_topic(topic).await?;
         let mut open = BTreeMap::new();
         let bounds = bounds(&admin, &view).await;
@@ -161,7 +164,7 @@ impl<'a> Reader<'a> {
             shows_all,
             is_scan: false,
             decodes: false,
-            filter: Filter::default(),
+            filter: Arc::default(),
             scanned_bytes: Cell::new(0),
             scanned_records: Cell::new(0),
             open,
@@ -169,7 +172,6 @@ impl<'a> Reader<'a> {
             incomplete: OnceCell::new(),
             schema_bytes: Default::default(),
             failed_lookups: Cell::new(0),
-            _permit: permit,
         })
     }
 
@@ -279,6 +281,10 @@ impl<'a> Reader<'a> {
             world.yield_if_needed().await;
             check_cancellation()?;
             let record = record.map_err(|error| damaged(partition, &error))?;
+            if record.headers.len() > MAX_HEADERS {
+                // Yielding would give other requests only one step for each such record.
+                world.sleep(HEADER_PAUSE * record.headers.len() as u32).await;
+            }
             let offset = record.offset;
             if (range.start..range.end).contains(&offset) {
                 self.scanned_records.update(|sum| sum + 1);
@@ -311,12 +317,15 @@ impl<'a> Reader<'a> {
         if entry.batch.is_control() {
             return Ok(self.filter.is_empty());
         }
+        if entry.record.headers.len() > MAX_HEADERS && self.filter.reads_headers() {
+            self.note_incomplete(format_args!("a record has more than {MAX_HEADERS} headers"));
+        }
         entry.key = self.decode(&entry.record, RecordPart::Key).await;
         if !self.filter.matches_key_and_header(entry) {
             return Ok(false);
         }
         entry.value = self.decode(&entry.record, RecordPart::Value).await;
-        self.filter.matches_contents(entry)
+        self.filter.matches_contents(self.request, entry).await
     }
 
     async fn decode(&self, record: &Record<'_>, part: RecordPart) -> Option<Decoded> {
@@ -348,9 +357,14 @@ impl<'a> Reader<'a> {
 
     /// Warns once if the filter needs a `part` that may be valid but was not decoded.
     fn note_undecoded(&self, part: RecordPart, cause: &dyn std::fmt::Display) {
-        if self.filter.reads(part) && self.incomplete.get().is_none() {
-            let warning =
-                format!("Matches may be missing, because a {part} was not decoded: {cause}");
+        if self.filter.reads(part) {
+            self.note_incomplete(format_args!("a {part} was not decoded: {cause}"));
+        }
+    }
+
+    fn note_incomplete(&self, cause: std::fmt::Arguments<'_>) {
+        if self.incomplete.get().is_none() {
+            let warning = format!("Matches may be missing, because {cause}");
             self.request.warn(self.incomplete.get_or_init(|| warning).clone());
         }
     }

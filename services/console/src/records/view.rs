@@ -5,7 +5,7 @@ use std::fmt::Write;
 use protocol::batch::builder::ControlMarker;
 use protocol::schema_id::SchemaId;
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 use utoipa::ToSchema;
 
 use super::json::{indent, is_json};
@@ -82,11 +82,19 @@ struct Piece {
     view: View,
     start: usize,
     length: usize,
+    /// A longer text is not examined for JSON.
+    max_json_bytes: usize,
+}
+
+impl Piece {
+    const fn new(view: View, start: usize, length: usize) -> Self {
+        Self { view, start, length, max_json_bytes: MAX_INDENTED_BYTES }
+    }
 }
 
 impl Payload {
     fn new(bytes: &[u8], decoded: Option<&Decoded>, piece: Piece) -> Self {
-        let Piece { view, start, length } = piece;
+        let Piece { view, start, length, max_json_bytes } = piece;
         let schema_id = decoded.as_ref().map(|it| match it.id {
             SchemaId::Number(id) => id.to_string(),
             SchemaId::Guid(guid) => hex(&guid),
@@ -104,7 +112,7 @@ impl Payload {
             let (text, next) = (hex(&bytes[start..end]), Some(end).filter(|end| *end < size));
             return Self { size, format: "hex", text, next, schema_id, decode_error };
         };
-        let is_structured = text.len() <= MAX_INDENTED_BYTES
+        let is_structured = text.len() <= max_json_bytes
             && text.trim_start().starts_with(['{', '['])
             && is_json(text);
         let format = match schema_type.filter(|_| decoded.is_some()) {
@@ -132,17 +140,18 @@ fn hex(bytes: &[u8]) -> String {
 impl RecordRow {
     /// A row of a list.
     pub(crate) fn preview(entry: &Entry<'_>) -> Self {
-        Self::new(entry, Piece { view: View::Compact, start: 0, length: PREVIEW_BYTES }, 32)
+        Self::new(entry, Piece::new(View::Compact, 0, PREVIEW_BYTES), 32)
     }
 
     /// One record, with the piece of its value that begins at `start`.
     pub(crate) fn detail(entry: &Entry<'_>, view: View, start: usize) -> Self {
-        Self::new(entry, Piece { view, start, length: DETAIL_BYTES }, 256)
+        Self::new(entry, Piece::new(view, start, DETAIL_BYTES), 256)
     }
 
     fn new(entry: &Entry<'_>, piece: Piece, max_headers: usize) -> Self {
         let Entry { record, batch, marker, .. } = entry;
-        let header_piece = Piece { view: View::Text, start: 0, length: piece.length / 8 };
+        let length = piece.length / 8;
+        let header_piece = Piece { view: View::Text, start: 0, length, max_json_bytes: length };
         let headers = record.headers.iter().take(max_headers).map(|header| RecordHeader {
             key: String::from_utf8_lossy(&header.key[..header.key.len().min(256)]).into_owned(),
             value: header.value.map(|value| Payload::new(value, None, header_piece)),
@@ -165,25 +174,65 @@ impl RecordRow {
     }
 }
 
-/// A line of an export, which keeps every byte. `corelog consume --format json` writes the same.
-pub(crate) fn export_line(topic: &str, entry: &Entry<'_>) -> String {
-    let lossless = |bytes: Option<&[u8]>| match bytes.map(|it| (it, str::from_utf8(it))) {
-        None => Value::Null,
-        Some((_, Ok(text))) => text.into(),
-        Some((bytes, Err(_))) => json!({ "base64": security::base64::encode(bytes) }),
-    };
-    let record = &entry.record;
-    let headers = record.headers.iter();
-    let headers =
-        headers.map(|it| json!({ "key": lossless(Some(it.key)), "value": lossless(it.value) }));
-    let line = json!({
-        "topic": topic,
-        "partition": entry.partition,
-        "offset": record.offset,
-        "timestamp": record.timestamp,
-        "key": lossless(record.key),
-        "value": lossless(record.value),
-        "headers": headers.collect::<Value>(),
-    });
-    format!("{line}\n")
+/// A copy of a record, which another thread can turn into a line of an export.
+pub(crate) struct ExportedRecord {
+    partition: i32,
+    offset: i64,
+    timestamp: i64,
+    key: Option<Vec<u8>>,
+    value: Option<Vec<u8>>,
+    headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+}
+
+impl ExportedRecord {
+    pub(crate) fn new(Entry { partition, record, .. }: &Entry<'_>) -> Self {
+        let headers = record.headers.iter().map(|it| (it.key.to_vec(), it.value.map(Vec::from)));
+        Self {
+            partition: *partition,
+            offset: record.offset,
+            timestamp: record.timestamp,
+            key: record.key.map(Vec::from),
+            value: record.value.map(Vec::from),
+            headers: headers.collect(),
+        }
+    }
+
+    /// The length of the line in bytes, roughly, if nothing in it is escaped.
+    pub(crate) fn size(&self, topic: &str) -> usize {
+        let length = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
+        let headers = self.headers.iter().map(|(key, value)| 24 + key.len() + length(value));
+        100 + topic.len() + length(&self.key) + length(&self.value) + headers.sum::<usize>()
+    }
+
+    /// Appends a line that keeps every byte. `corelog consume --format json` writes the same,
+    /// except that it escapes text of any size.
+    pub(crate) fn write_line(self, topic: &str, lines: &mut Vec<u8>) {
+        // A control character takes six bytes in a JSON string.
+        let is_large = self.size(topic) > MAX_INDENTED_BYTES;
+        let grows =
+            |text: &str| text.bytes().filter(u8::is_ascii_control).count() > text.len() / 16;
+        let base64 = |bytes: &[u8]| Value::from_iter([("base64", security::base64::encode(bytes))]);
+        let lossless = |bytes: Option<Vec<u8>>| match bytes.map(String::from_utf8) {
+            None => Value::Null,
+            Some(Ok(text)) if is_large && grows(&text) => base64(text.as_bytes()),
+            Some(Ok(text)) => text.into(),
+            Some(Err(error)) => base64(error.as_bytes()),
+        };
+        let headers = self.headers.into_iter();
+        let headers = headers.map(|(key, value)| {
+            Value::from_iter([("key", lossless(Some(key))), ("value", lossless(value))])
+        });
+        // `json!` would copy the values.
+        let line = Value::from_iter([
+            ("topic", Value::from(topic)),
+            ("partition", self.partition.into()),
+            ("offset", self.offset.into()),
+            ("timestamp", self.timestamp.into()),
+            ("key", lossless(self.key)),
+            ("value", lossless(self.value)),
+            ("headers", headers.collect()),
+        ]);
+        serde_json::to_writer(&mut *lines, &line).expect("all keys are strings");
+        lines.push(b'\n');
+    }
 }

@@ -11,7 +11,8 @@ use uuid::Uuid;
 use super::not_found;
 use super::request::{Request, parse_version};
 use crate::error::{Result, error, invalid_schema, schema_not_found};
-use crate::response::{ALL_FIELDS, Field, SchemaResponse, schema_json};
+use crate::record::JsonText;
+use crate::response::{ALL_FIELDS, Field, SchemaResponse};
 use crate::state::{State, Stored, VersionSelector};
 use crate::store::Store;
 use crate::subject::{self, ANY_CONTEXT, DEFAULT_CONTEXT};
@@ -19,7 +20,7 @@ use crate::submission::parse_stored;
 
 /// Schemas in one response of `GET /schemas`, as in Confluent.
 const MAX_LISTED_SCHEMAS: usize = 1000;
-/// Bytes of schema text in one response of `GET /schemas`.
+/// Bytes of schemas, metadata and rules in one response of `GET /schemas`.
 const MAX_LISTED_BYTES: usize = 16 << 20;
 
 /// Whether a response is a JSON object, or only the text of the schema as for `.../schema`.
@@ -116,23 +117,31 @@ impl Request {
         if self.flag("deletedOnly") { is_deleted } else { !is_deleted || self.flag("deleted") }
     }
 
-    pub(super) async fn list_schemas(&self) -> Result<Value> {
+    pub(super) async fn list_schemas(&self) -> Result<String> {
         let prefix = self.subject_prefix()?;
+        let schemas = self.listed_schemas(&self.synced().await?.state(), &prefix)?;
+        let serialize = move |_: &Store| {
+            let list = Vec::from_iter(schemas.iter().map(|it| SchemaResponse::new(it, ALL_FIELDS)));
+            serde_json::to_string(&list).map_err(crate::internal)
+        };
+        self.registry.compute(&self.permissions, serialize).await
+    }
+
+    fn listed_schemas(&self, state: &State, prefix: &str) -> Result<Vec<Stored>> {
         let (deleted, latest_only) = (self.flag("deleted"), self.flag("latestOnly"));
-        let state = self.synced().await?.state();
-        let subjects = state.subjects(&prefix).filter(|it| self.allows(Operation::Read, it));
+        let subjects = state.subjects(prefix).filter(|it| self.allows(Operation::Read, it));
         let schemas = subjects.flat_map(|subject| {
             let older = if latest_only { state.versions(subject, deleted).count() } else { 0 };
             state.versions(subject, deleted).skip(older.saturating_sub(1))
         });
-        let schemas: Vec<_> = self.page(schemas, MAX_LISTED_SCHEMAS)?.collect();
-        if schemas.iter().map(|it| it.definition.text.len()).sum::<usize>() > MAX_LISTED_BYTES {
+        let schemas: Vec<_> = self.page(schemas, MAX_LISTED_SCHEMAS)?.cloned().collect();
+        if schemas.iter().map(|it| it.definition.size()).sum::<usize>() > MAX_LISTED_BYTES {
             return Err(error!(
                 TOO_LARGE,
                 "The schemas exceed {MAX_LISTED_BYTES} bytes; set a limit."
             ));
         }
-        Ok(schemas.into_iter().map(|it| schema_json(it, ALL_FIELDS)).collect())
+        Ok(schemas)
     }
 
     pub(super) async fn get_version(
@@ -151,17 +160,21 @@ impl Request {
     /// The latest version whose metadata properties include every `key` with its `value`.
     pub(super) async fn get_by_metadata(&self, subject: &str) -> Result<String> {
         let subject = self.authorize(Operation::Read, subject)?;
-        let wanted: Vec<_> = self.parameters("key").zip(self.parameters("value")).collect();
-        let matches = |schema: &&Stored| {
-            let properties = schema.definition.metadata.as_ref().map(|it| &it["properties"]);
-            properties.is_some_and(|it| wanted.iter().all(|&(key, value)| it[key] == value))
-        };
-        let store = self.synced().await?;
-        let schema = {
-            let (state, deleted) = (store.state(), self.flag("deleted"));
+        let wanted = self.parameters("key").zip(self.parameters("value"));
+        let wanted: Vec<_> =
+            wanted.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        let versions: Vec<Stored> = {
+            let (state, deleted) = (self.synced().await?.state(), self.flag("deleted"));
             state.version(&subject, VersionSelector::Latest, deleted)?;
-            state.versions(&subject, deleted).rfind(matches).cloned()
+            state.versions(&subject, deleted).cloned().collect()
         };
+        let matches = move |schema: &Stored| {
+            let metadata = schema.definition.metadata.as_ref().map(JsonText::value);
+            metadata
+                .is_some_and(|it| wanted.iter().all(|(key, value)| it["properties"][key] == *value))
+        };
+        let find = move |_: &Store| Ok(versions.into_iter().rfind(matches));
+        let schema = self.registry.compute(&self.permissions, find).await?;
         self.format(&schema.ok_or_else(schema_not_found)?, ALL_FIELDS, Form::Object).await
     }
 
@@ -268,7 +281,7 @@ impl Request {
             let serialize = move |store: &Store| {
                 parse_stored(store, &schema)?.serialized().map_err(invalid_schema)
             };
-            serialized = self.registry.compute(Some(&self.permissions), serialize).await?;
+            serialized = self.registry.compute(&self.permissions, serialize).await?;
             response.schema = &serialized;
         }
         match form {

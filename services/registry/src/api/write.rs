@@ -19,7 +19,7 @@ impl Request {
     pub(super) async fn register(&self, subject: &str) -> Result<Value> {
         let submission = self.submission(Operation::Write, subject)?;
         let audit = self.audit("register schema", &submission.subject);
-        self.registry.write(audit, move |store| submission.register(store)).await
+        self.registry.write(audit, move |store, parsing| submission.register(store, parsing)).await
     }
 
     pub(super) async fn lookup(&self, subject: &str) -> Result<Value> {
@@ -27,7 +27,7 @@ impl Request {
             (self.submission(Operation::Read, subject)?, self.flag("deleted"));
         self.synced().await?;
         self.registry
-            .compute(Some(&self.permissions), move |store| submission.lookup(store, deleted))
+            .compute(&self.permissions, move |store| submission.lookup(store, deleted))
             .await
     }
 
@@ -37,7 +37,7 @@ impl Request {
         self.synced().await?;
         let messages = self
             .registry
-            .compute(Some(&self.permissions), move |store| submission.check(store, version))
+            .compute(&self.permissions, move |store| submission.check(store, version))
             .await?;
         let mut response = json!({ "is_compatible": messages.is_empty() });
         if self.flag("verbose") {
@@ -60,7 +60,14 @@ impl Request {
         }
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         let (normalize, permissions) = (self.flag("normalize"), self.permissions.clone());
-        Ok(Submission { subject, request, normalize, permissions, deadline })
+        Ok(Submission {
+            subject,
+            request,
+            normalize,
+            permissions,
+            deadline,
+            checked: Default::default(),
+        })
     }
 
     pub(super) async fn delete_subject(&self, subject: &str) -> Result<Value> {
@@ -121,7 +128,7 @@ impl Request {
         plan: impl Fn(&State, &str) -> Result<Change> + Send + Sync + 'static,
     ) -> Result<Value> {
         let audit = self.audit(action, &subject);
-        self.registry.write(audit, move |store| plan(&store.state(), &subject)).await
+        self.registry.write(audit, move |store, _| plan(&store.state(), &subject).map(Some)).await
     }
 
     fn audit(&self, action: &'static str, subject: &str) -> Audit {

@@ -67,7 +67,8 @@ impl AvroSchema {
             (Kind::Array(item), Json::Array(items)) => items.iter().map(|v| (*item, v)).collect(),
             (Kind::Map(item), Json::Object(map)) => map.iter().map(|(_, v)| (*item, v)).collect(),
             (Kind::Record { fields, .. }, Json::Object(members)) => {
-                budget.spend(fields.len() + members.len())?;
+                members.iter().try_for_each(|(key, _)| budget.spend_on(key))?;
+                fields.iter().try_for_each(|field| budget.spend_on(&field.name))?;
                 let given: BTreeMap<_, _> = members.iter().map(|(k, v)| (k, v)).collect();
                 let values = fields.iter().map(|field| {
                     Some((field.node, given.get(&field.name).copied().or(field.default.as_ref())?))

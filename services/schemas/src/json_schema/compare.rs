@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use regex::bytes::{Regex, RegexBuilder};
 
+use super::pattern::compile_steps;
 use super::shape::{Group, Shape};
 use super::{JsonSchema, Node, NodeId, ROOT};
 use crate::compatibility::Report;
@@ -16,7 +17,6 @@ use crate::json::Json;
 use crate::limits::WorkBudget;
 
 const MAX_REGEX_BYTES: usize = 256 << 10;
-const REGEX_COMPILE_STEPS: usize = 10_000;
 
 impl JsonSchema {
     /// Reports why this schema does not accept all data written with `writer`.
@@ -264,7 +264,7 @@ impl Pair<'_> {
         for (pattern, &id) in patterns {
             budget.spend((1 + pattern.len() / 16).saturating_mul(1 + name.len()))?;
             if !regexes.contains_key(pattern) {
-                budget.spend(REGEX_COMPILE_STEPS + pattern.len())?;
+                budget.spend(compile_steps(pattern))?;
                 let mut builder = RegexBuilder::new(pattern);
                 builder.unicode(false).nest_limit(32).size_limit(MAX_REGEX_BYTES);
                 regexes.insert(pattern.clone(), builder.build().ok());

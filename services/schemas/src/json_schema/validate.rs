@@ -5,6 +5,7 @@
 
 use serde_json::{Map, Value, json};
 
+use super::pattern::{compile_steps, positions};
 use super::{JsonSchema, Keyword, Node, NodeId, ROOT};
 use crate::error::{Result, invalid, invalid_data};
 use crate::json::Json;
@@ -13,9 +14,18 @@ use crate::limits::{MAX_NAME_BYTES, MAX_VALIDATOR_DEPTH, WorkBudget, at_most};
 const MAX_REGEX_BYTES: usize = 1 << 20;
 /// The limit for all compiled patterns of a schema together.
 const MAX_TOTAL_REGEX_BYTES: usize = 16 << 20;
-const REGEX_COMPILE_STEPS: usize = 10_000;
 /// A detailed error holds the failure of every alternative, so its memory grows with the work.
 const MAX_EXPLAINED_STEPS: usize = 100_000;
+
+/// The positions of a pattern that a search advances by one byte in one step.
+const POSITIONS_PER_STEP: usize = 8;
+
+#[derive(Debug)]
+pub(super) struct Validator {
+    compiled: jsonschema::Validator,
+    /// The [`positions`] of the patterns of each node.
+    positions: Vec<usize>,
+}
 
 #[derive(Clone, Copy)]
 enum Height {
@@ -26,10 +36,10 @@ enum Height {
 
 impl JsonSchema {
     pub(crate) fn encode(&self, value: &Json, out: &mut Vec<u8>) -> Result<()> {
-        let validator =
+        let Validator { compiled: validator, positions } =
             self.validator.get_or_init(|| self.compile()).as_ref().map_err(Clone::clone)?;
         let budget = WorkBudget::for_record();
-        self.charge(ROOT, value, 0, &budget)?;
+        self.charge(ROOT, value, 0, positions, &budget)?;
         let text = value.to_string();
         let instance: Value =
             serde_json::from_str(&text).map_err(|error| invalid_data("", error))?;
@@ -43,17 +53,16 @@ impl JsonSchema {
         Ok(())
     }
 
-    fn compile(&self) -> Result<jsonschema::Validator> {
+    fn compile(&self) -> Result<Validator> {
         let budget = WorkBudget::new();
         self.height(ROOT, 0, &mut vec![Height::Unknown; self.nodes.len()], &budget)?;
         let mut definitions = Map::new();
         for (id, node) in self.nodes.iter().enumerate() {
             definitions.insert(id.to_string(), node.definition(&budget)?);
         }
-        let count = |it: &Node| it.map("patternProperties").len() + usize::from(it.has("pattern"));
-        let patterns: usize = self.nodes.iter().map(count).sum();
+        let patterns = self.nodes.iter().flat_map(Node::patterns).count();
         let bytes = MAX_REGEX_BYTES.min(MAX_TOTAL_REGEX_BYTES / patterns.max(1));
-        jsonschema::options()
+        let compiled = jsonschema::options()
             .with_draft(jsonschema::Draft::Draft202012)
             .offline()
             // This engine runs in linear time; it rejects look-around and backreferences.
@@ -63,7 +72,9 @@ impl JsonSchema {
             .build(&json!({"$ref": "#/$defs/0", "$defs": definitions}))
             .map_err(|error| {
                 invalid(format!("the schema cannot be used to validate records: {error}"))
-            })
+            })?;
+        let positions = self.nodes.iter().map(|it| it.patterns().map(positions).sum()).collect();
+        Ok(Validator { compiled, positions })
     }
 
     /// Bounds the longest path without a repeated node, which bounds the recursion of the compiler.
@@ -100,12 +111,24 @@ impl JsonSchema {
     }
 
     /// Visits every pair of a subschema and a value that validation can visit.
-    fn charge(&self, id: NodeId, value: &Json, depth: usize, budget: &WorkBudget) -> Result<()> {
+    fn charge(
+        &self,
+        id: NodeId,
+        value: &Json,
+        depth: usize,
+        positions: &[usize],
+        budget: &WorkBudget,
+    ) -> Result<()> {
         at_most(depth, MAX_VALIDATOR_DEPTH, "levels of subschemas")?;
         let node = &self.nodes[id];
         let (items, members) = (value.items(), value.members());
-        let visit = |id, value: &Json| self.charge(id, value, depth + 1, budget);
+        let visit = |id, value: &Json| self.charge(id, value, depth + 1, positions, budget);
         budget.spend(1 + value.as_str().map_or(0, |text| text.len() / 16))?;
+        if positions[id] > 0 {
+            let names: usize = members.iter().map(|(name, _)| name.len()).sum();
+            let searched = names + value.as_str().map_or(0, str::len);
+            budget.spend(searched.saturating_mul(positions[id]) / POSITIONS_PER_STEP)?;
+        }
         for (&name, keyword) in (0..node.passes()).flat_map(|_| &node.keywords) {
             match (name, keyword) {
                 ("uniqueItems" | "enum" | "const", Keyword::Value(expected)) => {
@@ -152,6 +175,11 @@ impl JsonSchema {
 }
 
 impl Node {
+    fn patterns(&self) -> impl Iterator<Item = &str> {
+        let names = self.map("patternProperties").keys().map(String::as_str);
+        names.chain(self.value("pattern").and_then(Json::as_str))
+    }
+
     /// `unevaluatedProperties` and `unevaluatedItems` apply their sibling keywords again.
     fn passes(&self) -> usize {
         1 + usize::from(self.has("unevaluatedProperties"))
@@ -163,10 +191,9 @@ impl Node {
         if let Some(constant) = self.constant {
             return Ok(constant.into());
         }
-        let patterns = self.map("patternProperties").keys().map(String::as_str);
-        for pattern in patterns.chain(self.value("pattern").and_then(Json::as_str)) {
+        for pattern in self.patterns() {
             at_most(pattern.len(), 4 * MAX_NAME_BYTES, "bytes in a pattern")?;
-            budget.spend(REGEX_COMPILE_STEPS)?;
+            budget.spend(compile_steps(pattern))?;
         }
         budget.spend(64)?;
         let pointer = |id: &NodeId| format!("#/$defs/{id}");

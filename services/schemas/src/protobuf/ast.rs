@@ -169,6 +169,15 @@ impl Message {
             _ => None,
         }
     }
+
+    /// Like [`Self::map_entry`], for a caller that repeats it for every field of this type.
+    pub(super) fn charged_map_entry(
+        &self,
+        budget: &crate::limits::WorkBudget,
+    ) -> crate::error::Result<Option<(&Field, &Field)>> {
+        budget.spend(self.options.len())?;
+        Ok(self.map_entry())
+    }
 }
 
 impl ProtoOption {

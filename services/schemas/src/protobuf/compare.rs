@@ -65,7 +65,7 @@ fn encoding<'a>(
             let Definition::Message(message) = symbol.definition else {
                 return Ok(Encoding::Scalar { class: "varint" });
             };
-            return Ok(message.map_entry().map_or(
+            return Ok(message.charged_map_entry(symbols.budget)?.map_or(
                 Encoding::Message(name, symbol),
                 |(key, value)| Encoding::Map {
                     scope: name,

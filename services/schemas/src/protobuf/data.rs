@@ -48,10 +48,15 @@ impl ProtobufSchema {
             None => vec![0],
         };
         let has_wrappers = self.files.iter().any(|it| it.package == "google.protobuf");
-        measure::charge_json(value, has_wrappers, &WorkBudget::for_record())?;
+        let descriptor = self.message_at(&indexes)?;
+        let largest_oneof = *self.largest_oneof.get_or_init(|| {
+            let largest = |it: MessageDescriptor| it.oneofs().map(|it| it.fields().len()).max();
+            descriptor.parent_pool().all_messages().filter_map(largest).max().unwrap_or(0)
+        });
+        measure::charge_json(value, has_wrappers, largest_oneof, &WorkBudget::for_record())?;
         let json = value.to_string();
         let mut deserializer = serde_json::Deserializer::from_str(&json);
-        let message = DynamicMessage::deserialize(self.message_at(&indexes)?, &mut deserializer)
+        let message = DynamicMessage::deserialize(descriptor, &mut deserializer)
             .map_err(|error| invalid_data("", error))?;
         check(&message, 0, &WorkBudget::for_record())?;
         // The first message is abbreviated to an empty list.

@@ -29,11 +29,23 @@ pub(super) fn decode(
 
 /// Charges for the tree that the JSON mapping builds from `value`. If the schema
 /// `has_wrappers`, such as `google.protobuf.Value`, even a scalar can become a message.
-pub(super) fn charge_json(value: &Json, has_wrappers: bool, budget: &WorkBudget) -> Result<()> {
+/// `largest_oneof` is a number of fields.
+pub(super) fn charge_json(
+    value: &Json,
+    has_wrappers: bool,
+    largest_oneof: usize,
+    budget: &WorkBudget,
+) -> Result<()> {
+    // Setting a member of a oneof visits each of the others.
+    budget.spend(value.members().len().saturating_mul(largest_oneof))?;
     let is_message = has_wrappers || matches!(value, Json::Object(_));
     budget.spend(VALUE_STEPS + if is_message { MESSAGE_STEPS } else { 0 })?;
     let members = value.members().iter().map(|(_, member)| member);
-    value.items().iter().chain(members).try_for_each(|it| charge_json(it, has_wrappers, budget))
+    value
+        .items()
+        .iter()
+        .chain(members)
+        .try_for_each(|it| charge_json(it, has_wrappers, largest_oneof, budget))
 }
 
 /// Consumes `input` up to its end or the end of the group. `descriptor` is `None` for an unknown

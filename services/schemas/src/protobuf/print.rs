@@ -191,7 +191,7 @@ impl Printer<'_> {
             && scalar_code(&type_name).is_none()
             && let (entry_name, symbol) = self.symbols.resolve(scope, &type_name)?
             && let Definition::Message(entry) = symbol.definition
-            && let Some((key, value)) = entry.map_entry()
+            && let Some((key, value)) = entry.charged_map_entry(self.symbols.budget)?
         {
             let value = self.type_name(entry_name, &value.type_name)?;
             declared = format!("map<{}, {value}>", key.type_name);

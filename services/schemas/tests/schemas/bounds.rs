@@ -325,3 +325,29 @@ fn a_registered_copy_never_replaces_a_well_known_type() {
     let error = schema.encode(1, "{}", Some("Own")).unwrap_err().to_string();
     assert!(error.contains("google.protobuf.BoolValue is built in"), "{error}");
 }
+
+#[test]
+fn patterns_are_charged_for_compiling_and_for_searching() {
+    let old = parse(Json, r#"{"type":"object","properties":{"id":{}}}"#);
+    let pattern = format!("(?u){}", "[a]".repeat(200));
+    let new =
+        parse(Json, &format!(r#"{{"type":"object","patternProperties":{{"{pattern}":{{}}}}}}"#));
+    assert_limited(check_compatibility(CompatibilityLevel::Backward, &new, &[&old]));
+
+    let schema = parse(Json, r#"{"type":"string","pattern":"a{1,2000}"}"#);
+    let encode = |length| schema.encode(1, &format!("\"{}\"", "a".repeat(length)), None);
+    assert!(encode(10_000).is_ok());
+    assert_limited(encode(100_000));
+}
+
+#[test]
+fn work_stops_when_its_waiter_is_gone() {
+    let text = format!("[{}]", avro_chain(20, 500).join(","));
+    let waiter = std::sync::Arc::new(());
+    let weak = std::sync::Arc::downgrade(&waiter);
+    let parse = || Schema::parse(Avro, &text, &[]).err();
+    assert!(cancellable(weak.clone(), parse).is_none());
+    drop(waiter);
+    assert!(matches!(cancellable(weak, parse), Some(Error::Cancelled)));
+    assert!(parse().is_none());
+}
