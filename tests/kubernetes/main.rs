@@ -80,8 +80,33 @@ fn one_broker() -> io::Result<()> {
     kubectl("rollout status statefulset/corelog --timeout 2m")?;
     let read = kubectl("exec corelog-0 -- corelog consume greetings --exit")?;
     expect("another pod has the record", read.lines().any(|line| line == "hello"))?;
+    services_process()?;
     kubectl(&format!("delete -f {ONE}"))?;
     kubectl("delete pvc data-corelog-0").map(|_gone| ())
+}
+
+/// Kills the child process that serves the schema registry. The container must keep running.
+fn services_process() -> io::Result<()> {
+    let schema = "exec -i corelog-0 -- corelog schema";
+    let until_served = |words: &str, input: &str| {
+        let attempts = (0..WITHIN.as_secs()).map(|_| {
+            std::thread::sleep(Duration::from_secs(1));
+            kubectl_with(&format!("{schema} {words}"), input)
+        });
+        attempts.flatten().next().ok_or_else(|| io::Error::other("the registry does not respond"))
+    };
+    until_served("register greetings-value - --type avro", "\"string\"")?;
+    let children = fs::read_dir("/proc")?.flatten().filter(|process| {
+        let read = |file| fs::read(process.path().join(file)).unwrap_or_default();
+        read("cmdline").starts_with(b"corelog-services")
+            && String::from_utf8_lossy(&read("cgroup")).contains("kubepods")
+    });
+    let pids: Vec<_> = children.map(|it| it.file_name()).collect();
+    expect("the pod has a services process", pids.len() == 1)?;
+    expect("it is killed", Command::new("kill").arg("-KILL").args(pids).status()?.success())?;
+    expect("the schema is served again", until_served("list", "")?.contains("greetings-value"))?;
+    let restarts = "get pod corelog-0 -o jsonpath={.status.containerStatuses[0].restartCount}";
+    expect("the container was not restarted", kubectl(restarts)? == "0")
 }
 
 fn cluster() -> io::Result<()> {

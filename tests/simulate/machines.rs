@@ -87,6 +87,8 @@ pub(crate) struct Machines {
     pub(crate) is_before_disk_states: bool,
     /// Whether the brokers have stated disk budgets and evict records as soon as they are flushed.
     pub(crate) is_paced: bool,
+    /// Whether the brokers check ACLs, and so authenticate each other with a key.
+    pub(crate) has_authorization: bool,
     /// Whether the nodes' disks have a volatile write cache, which a failed sync discards.
     pub(crate) write_cache: WriteCache,
     /// The brokers' object store, if they have one.
@@ -114,6 +116,7 @@ impl Machines {
             without_capacity: None,
             is_before_disk_states: false,
             is_paced: false,
+            has_authorization: false,
             write_cache: WriteCache::None,
             objects: None,
             changes_shards: true,
@@ -175,6 +178,7 @@ impl Machines {
                     config
                         .kafka_settings
                         .extend(settings.map(|it| (it.0.into(), it.1.to_string())));
+                    config.authorization = machines.has_authorization.then(open_authorization);
                     if machines.is_paced {
                         config.disk_limits =
                             DeviceLimits { iops: Some(1000), bytes_per_second: Some(8 << 20) };
@@ -293,5 +297,14 @@ fn broker_config(id: u8, shards: usize) -> BrokerConfig {
         limits: Limits::default(),
         disk_limits: DeviceLimits::default(),
         tuning: tiny(),
+    }
+}
+
+/// Authorization that allows everything on resources without ACLs.
+pub(crate) fn open_authorization() -> broker::config::Authorization {
+    broker::config::Authorization {
+        super_users: std::collections::BTreeSet::new(),
+        allow_everyone_if_no_acl_found: true,
+        audit_topic: false,
     }
 }

@@ -1,5 +1,7 @@
 //! The course of one schedule.
 
+use std::cell::Cell;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use client::{Admin, ConfigChange};
@@ -47,6 +49,12 @@ async fn simulate_cluster(sim: Sim, world: World, only: String) -> Totals {
     tracing::info!(mix = ?load.mix(), settings = ?machines.settings, "the schedule begins");
     let store_faults =
         machines.objects.as_ref().map(|it| tiering::StoreFaults::start(&world, it, sim.seed()));
+    // Not drawn from `seeded`, which would change the schedules of the regression seeds.
+    machines.has_authorization = sim.seed() % 8 == 6;
+    let rotations = Rc::new(Cell::new(0));
+    if machines.has_authorization {
+        world.spawn(TaskClass::Serve, rotate_keys(world.clone(), Rc::downgrade(&rotations)));
+    }
     all_nodes().for_each(|member| machines.start(member));
     world.spawn(TaskClass::Serve, reject_busy_loops(sim.clone(), world.clone()));
     start_clients(&world, &load).await;
@@ -77,6 +85,9 @@ async fn simulate_cluster(sim: Sim, world: World, only: String) -> Totals {
         injector.mark("", "the object store stalls, fails, corrupts reads and loses responses");
     }
     drop(store_faults);
+    if Rc::into_inner(rotations).is_some_and(|it| it.get() > 0) {
+        injector.mark("", "the key between brokers is rotated");
+    }
     verify::everything(&mut injector).await;
     witness.verify();
 
@@ -100,6 +111,22 @@ async fn reject_busy_loops(sim: Sim, world: World) {
         world.sleep(Duration::from_secs(1)).await;
         for ((from, to), sends) in sim.net().take_sends() {
             assert!(sends <= SENDS_MAX, "{from:?} sent {sends} messages to {to:?} in a second");
+        }
+    }
+}
+
+/// Rotates the key between brokers every few seconds, whatever faults are in force, for as long as
+/// `count` exists.
+async fn rotate_keys(world: World, count: Weak<Cell<u32>>) {
+    loop {
+        world.sleep(Duration::from_millis(500 + world.random() % 6_000)).await;
+        if count.strong_count() == 0 {
+            return;
+        }
+        let rotate =
+            async { Admin::new(&connect(&world, false).await).rotate_cluster_key(false).await };
+        if let Ok(Ok(())) = world.timeout(Duration::from_secs(2), rotate).await {
+            count.upgrade().inspect(|it| it.set(it.get() + 1));
         }
     }
 }

@@ -1,10 +1,8 @@
 //! Sends a fixed sequence of requests to one broker, so that `ci/instructions` can count its
 //! instructions.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use broker::config::Authorization;
 use client::{
     Admin, Cluster, ClusterConfig, Consumer, ConsumerConfig, NewTopic, Producer, ProducerConfig,
     Record, Seek,
@@ -50,12 +48,7 @@ pub(crate) fn play(script: Script, requests: u64, rules: usize, has_recorder: bo
     // The fetch script measures cached reads, and its consumer starts after the producer.
     config.tuning.cache_reserve_bytes = u64::from(u32::MAX);
     // Allow access to resources without ACLs, since all ACLs here are for topics.
-    let authorization = Authorization {
-        super_users: BTreeSet::new(),
-        allow_everyone_if_no_acl_found: true,
-        audit_topic: false,
-    };
-    config.authorization = (rules > 0).then_some(authorization);
+    config.authorization = (rules > 0).then(crate::machines::open_authorization);
     config.recorder.is_enabled = has_recorder;
     let address = config.kafka.to_string();
     // The coordinator runs on its own machine, so its instructions are not counted.

@@ -114,7 +114,8 @@ class Cluster:
         self.object_store = f"file://{work}/bucket"
         (work / "bucket").mkdir()
         defaults = "".join(f'"{name}" = "{value}"\n' for name, value in DEFAULTS.items())
-        (work / "server.toml").write_text(f'journal = "32MiB"\n[defaults]\n{defaults}')
+        settings = 'journal = "32MiB"\nauthorization = "acl"\nallow-everyone-if-no-acl-found = true'
+        (work / "server.toml").write_text(f"{settings}\n[defaults]\n{defaults}")
         subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
         self.nodes = {it: Server(self, it) for it in (*QUORUM, EXTRA_NODE)}
         self.members = list(QUORUM)

@@ -19,7 +19,8 @@ TOLERATED = ("kill", "stop", "pause", "isolate", "cut_link", "drop_incoming", "d
 ON_ONE_NODE = (*TOLERATED, "crash_loop", "reshard", "lose_disk", "block_connections",
                "drop_responses", "exhaust_descriptors")
 # These involve every node, so they start before a fault on one node and end after it.
-ON_CLUSTER = ("kill_all", "reassign", "lower_replication_factor", "add_or_remove_broker")
+ON_CLUSTER = ("kill_all", "reassign", "lower_replication_factor", "add_or_remove_broker",
+              "rotate_key")
 NAMES = ON_ONE_NODE + ON_CLUSTER
 # How long a fault lasts, in seconds. Most exceed delete.retention.ms.
 DURATIONS = (1, 3, 8, 12, 20)
@@ -154,6 +155,13 @@ class Faults:
         for node in nodes:
             node.start()
         yield
+
+    @contextmanager
+    def rotate_key(self, _node):
+        """Rotates the key between brokers before a fault on one node, and while it recovers."""
+        self.cluster.insist("cluster", "rotate-key")
+        yield
+        self.cluster.insist("cluster", "rotate-key")
 
     def isolate(self, node):
         """Clients still reach the node."""
