@@ -119,6 +119,10 @@ impl KafkaConnection {
         &self,
         moves: &[(NamedPartition, Option<Vec<i32>>)],
     ) -> Result<(), ClientError> {
+        // The broker still checks the permission.
+        if moves.is_empty() {
+            return self.reassign_chunk(moves).await;
+        }
         let mut errors = Vec::new();
         // Each move may be for another topic.
         for chunk in moves.chunks(protocol::reader::Limits::REQUEST.topics as usize) {
