@@ -117,7 +117,8 @@ pub(crate) async fn create_replica_logs(
     Ok(created)
 }
 
-/// The topic configurations resolved while applying one metadata change, by a topic's own configs.
+/// Caches the effective topic configurations during one metadata change, keyed by a topic's
+/// overrides.
 type Configs = BTreeMap<ConfigMap, Rc<TopicConfig>>;
 
 /// Assigns each new partition to the shard that owns the fewest partitions.

@@ -290,7 +290,7 @@ impl Connection {
                     let arrived = read_at.unwrap_or_else(|| self.shard.world.now());
                     self.handle_and_watch(frame, arrived, receive_buffer, receiver).await?;
                     if read_at.take().is_some() {
-                        // The following frames began in the read that completed this one, or later.
+                        // No byte of the next frame was read before the last byte of this one.
                         self.read_at.update(|earlier| earlier.max(arrived));
                     }
                     self.wait_for_capacity().await;

@@ -65,7 +65,8 @@ impl RegistrySettings {
         if let Some(broker) = broker {
             cluster = broker.complete(cluster);
         }
-        // `services-memory` sets this limit. The rest is for requests and for the console.
+        // `services-memory` sets the data limit of the process. Schemas may take half of it; the
+        // other half is for requests and for the console.
         let memory = rustix::process::getrlimit(rustix::process::Resource::Data).current;
         let max_bytes = memory.and_then(|it| usize::try_from(it / 2).ok()).unwrap_or(usize::MAX);
         let service = move |context| service_registry::service(max_bytes, context);

@@ -223,7 +223,7 @@ enum Parsing {
 /// Validates a change. Returns `None` if that would need parsing that is forbidden.
 type Plan = Arc<dyn Fn(&Store, Parsing) -> Result<Option<Change>> + Send + Sync>;
 
-/// The last offset of the state before a change was validated, and the change.
+/// A validated change, with the last offset of `_schemas` that had been read before its validation.
 type Planned = (Option<i64>, Change);
 
 fn planning(

@@ -155,7 +155,7 @@ struct SchemaValue {
 }
 
 impl Definition {
-    /// The bytes of all its texts.
+    /// The size of the schema, its references, metadata and rules, in bytes.
     pub(crate) fn size(&self) -> usize {
         let references = self.references.iter().map(|it| 64 + it.name.len() + it.subject.len());
         let contract = [&self.metadata, &self.rule_set].into_iter().flatten().map(|it| it.0.len());

@@ -207,7 +207,8 @@ impl Submission {
             self.prepare_new_version(store, &mut candidate)?;
         }
         let (definition, state) = (Arc::new(candidate.definition), store.state());
-        // A version that was the latest only during the parsing has left no trace in the inputs.
+        // A reference to the latest version may have resolved to one that was added and deleted
+        // during the parsing. Comparing the inputs would not show that.
         let exists = |reference| resolve(&state, subject, reference, is_import).is_ok();
         if self.inputs(&state) == inputs && definition.references.iter().all(exists) {
             *checked = Some((inputs, Arc::clone(&definition)));

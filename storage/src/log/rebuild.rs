@@ -167,8 +167,10 @@ impl Log {
                 let block_end = round_up(position + 1).min(until);
                 let rest = reader.read(position..block_end).await?;
                 let zeros = rest.iter().take_while(|byte| **byte == 0).count() as u32;
-                // Recovery puts zeros in place of a lost group, and the next batch begins with up
-                // to 7 more. Corrupt bytes are not searched: a record's value may contain a batch.
+                // Recovery puts zeros in place of a lost journal group. The base offset of the next
+                // batch has up to 7 leading zero bytes, so try each of those positions. Corrupt
+                // bytes are not searched, because the value of a record may itself look like a
+                // batch.
                 let mut resumed = None;
                 let starts = position + zeros.saturating_sub(7).max(1)
                     ..(position + zeros + 1).min(block_end);

@@ -35,7 +35,8 @@ const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(1);
 const REPORT_AFTER: Duration = Duration::from_secs(30);
 /// Timeout for replicating a marker in one attempt.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// A leader rejects a request with more topics, and each marker may be for another topic.
+/// The most partitions in one WriteTxnMarkers request. Each may belong to a different topic, so
+/// this is the limit on the topics of a request.
 const MARKERS_PER_REQUEST: usize = protocol::reader::Limits::REQUEST.topics as usize;
 
 /// The result of writing one marker.

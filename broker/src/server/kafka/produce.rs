@@ -289,9 +289,10 @@ async fn append_in_steps(
 
 /// A request whose topics are being appended.
 struct Append {
-    /// `None` if the request's value is invalid.
+    /// `None` if the request has an invalid `acks`.
     acks: Option<Acks>,
-    /// All steps look up topics here, so a name means the topic whose schemas were validated.
+    /// The metadata for the whole request. A topic that is recreated during a yield must not get
+    /// batches whose schemas were validated for the old topic.
     image: Rc<Image>,
     produce: Box<PendingProduce>,
     topics: Vec<TopicReply>,

@@ -119,12 +119,12 @@ impl KafkaConnection {
         &self,
         moves: &[(NamedPartition, Option<Vec<i32>>)],
     ) -> Result<(), ClientError> {
-        // The broker still checks the permission.
+        // Send an empty request too, so that a caller without permission gets an error.
         if moves.is_empty() {
             return self.reassign_chunk(moves).await;
         }
         let mut errors = Vec::new();
-        // Each move may be for another topic.
+        // Each move may belong to a different topic, so the limit on topics bounds a request.
         for chunk in moves.chunks(protocol::reader::Limits::REQUEST.topics as usize) {
             errors.extend(self.reassign_chunk(chunk).await.err());
         }

@@ -22,7 +22,7 @@ const MAX_NFA_STEPS: usize = 16_000_000;
 /// A record that can take more steps is matched on another thread, because all requests share this
 /// one.
 const INLINE_STEPS: usize = 500_000;
-/// The steps for each byte of a value in which a path is searched.
+/// The estimated cost of a JSON path search, in steps per byte of the value.
 const PATH_STEPS: usize = 8;
 
 /// The query parameters of a search. A record must match all of them. A key or value that has a
@@ -168,7 +168,7 @@ impl Filter {
     }
 }
 
-/// The positions at which a match can end.
+/// The total length of `fields` in bytes, plus one for each, because even an empty one is searched.
 fn size(fields: &[impl AsRef<[u8]>]) -> usize {
     fields.iter().map(|it| it.as_ref().len() + 1).sum()
 }

@@ -37,7 +37,8 @@ const BATCH_TIME: Duration = Duration::from_secs(1);
 const MAX_WHOLE_BYTES: usize = 64 << 20;
 /// The headers of a record that are searched, exported or copied.
 pub(crate) const MAX_HEADERS: usize = 10_000;
-/// The pause for each header of a record that has more. It is several times as long as parsing it.
+/// How long to sleep per header after a record with more than `MAX_HEADERS`. This is several times
+/// as long as parsing a header takes.
 const HEADER_PAUSE: Duration = Duration::from_nanos(30);
 const MIN_FETCH_BYTES: u64 = 16 << 10;
 const MAX_FETCH_BYTES: u64 = 1 << 20;

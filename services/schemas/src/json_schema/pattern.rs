@@ -6,7 +6,7 @@ use regex_syntax::ast::{Ast, RepetitionKind, RepetitionRange};
 const COMPILE_STEPS: usize = 10_000;
 /// Case folding visits every code point of a class, which takes milliseconds.
 const FOLDED_CLASS_STEPS: usize = 40_000;
-/// More positions than fit into the size limit of a compiled pattern.
+/// An upper bound for [`positions`]: a larger pattern exceeds the size limit when it is compiled.
 const POSITIONS_MAX: usize = 50_000;
 
 /// The steps in compiling `pattern`.

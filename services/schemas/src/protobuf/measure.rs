@@ -36,7 +36,7 @@ pub(super) fn charge_json(
     largest_oneof: usize,
     budget: &WorkBudget,
 ) -> Result<()> {
-    // Setting a member of a oneof visits each of the others.
+    // Any field may be in a oneof, and setting it then takes a step for each field of that oneof.
     budget.spend(value.members().len().saturating_mul(largest_oneof))?;
     let is_message = has_wrappers || matches!(value, Json::Object(_));
     budget.spend(VALUE_STEPS + if is_message { MESSAGE_STEPS } else { 0 })?;

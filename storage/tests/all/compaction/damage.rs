@@ -53,7 +53,7 @@ fn compact_after_a_lost_journal_group(corrupt: &str) {
         let (store, _) = open(&world, &config).await.unwrap();
         let log = store.log(partition(0)).unwrap();
         log.configure(settings());
-        // An index rebuild ends the first pass.
+        // A compaction that finds a corrupt index only rebuilds it, so compact twice.
         for _ in 0..2 {
             store.compact(world.wall_ms()).await.unwrap();
         }
