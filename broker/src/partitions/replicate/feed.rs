@@ -56,7 +56,7 @@ pub(crate) struct Feed {
     peer: PeerIdentity,
     /// The shard that serves the follower's connection.
     served_by: ShardId,
-    /// When the last request arrived on the follower's connection, as [`Nanos`].
+    /// When a request last showed that the follower is connected, as [`Nanos`].
     last_request: Arc<AtomicU64>,
     readers: RefCell<Map<TopicPartition, Reader>>,
     ready: RefCell<VecDeque<TopicPartition>>,

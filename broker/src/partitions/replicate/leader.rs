@@ -20,7 +20,7 @@ const REJECTION_BACKOFF: Duration = Duration::from_millis(500);
 
 /// Maximum time that producers wait for a follower that sends no fetches. Only the network path
 /// between that follower and this leader may be broken, which the controller cannot detect.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// Replaces [`SILENCE_MAX`] if all in-sync followers are silent. The leader may then be
 /// unreachable, and the followers need about 4 s to have it replaced, for which they must still be
 /// in the ISR.

@@ -11,12 +11,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use protocol::TopicPartition;
 use protocol::native::replica::ReplicaFetchEntry;
-use runtime::ShardId;
 use runtime::sync::Notify;
+use runtime::{Nanos, ShardId};
 
 use super::Replication;
 use super::feed::{Feed, PartitionUpdate};
-use super::leader::PeerIdentity;
+use super::leader::{PeerIdentity, SILENCE_MAX};
 use crate::partitions::response::RecordSlice;
 use crate::shard::Shard;
 
@@ -28,8 +28,10 @@ pub(crate) struct Session {
     shard: Weak<Shard>,
     /// The session id, which increases with every connection that this broker accepts.
     number: u64,
-    /// When the follower's last request arrived, as [`runtime::Nanos`]. The feeds read it.
+    /// When a request last showed that the follower is connected, as [`Nanos`]. The feeds read it.
     last_request: Arc<AtomicU64>,
+    /// When the last fetch arrived, and how long after the fetch before it.
+    last_fetch: Cell<(Nanos, Duration)>,
     /// The shards that have a feed for this session.
     owners: RefCell<BTreeSet<ShardId>>,
     /// The shards whose feeds have pending data.
@@ -92,6 +94,7 @@ impl Session {
             shard: Rc::downgrade(shard),
             number: newest.get(),
             last_request: Arc::default(),
+            last_fetch: Cell::new((shard.world.now(), Duration::ZERO)),
             owners: RefCell::default(),
             ready_shards: RefCell::default(),
             wake: Notify::new(),
@@ -123,7 +126,14 @@ impl Session {
     ) {
         let now = shard.world.now();
         shard.replication.followers.record_fetch(now);
-        self.last_request.store(now.get(), Ordering::Relaxed);
+        if wants_records {
+            self.last_fetch.set((now, now.since(self.last_fetch.get().0)));
+        }
+        // A follower that has stopped receiving responses can still send one more fetch. After a
+        // long silence, only the second fetch shows that the connection works in both directions.
+        if self.last_fetch.get().1 <= SILENCE_MAX {
+            self.last_request.store(now.get(), Ordering::Relaxed);
+        }
         // A partition without an owning shard is rejected by this shard.
         let owner_of = |id| shard.view.owner(id).unwrap_or(shard.id);
         let mut owners: BTreeSet<ShardId> =
