@@ -308,6 +308,20 @@ fn a_session_stores_no_name_that_is_too_long_for_a_topic() {
 }
 
 #[test]
+fn a_session_holds_no_more_partitions_than_one_request() {
+    if is_apache_kafka() {
+        return;
+    }
+    let (server, _wire) = start("1", 1, "");
+    let mut session = Session::open(&server, BY_NAME, 25_000);
+    let replaced = session.fetch(&[(("t", 25_000), 0)], &[("t", 1)]);
+    assert_eq!(replaced.error, ErrorCode::None);
+    let added = session.fetch(&[(("t", 25_001), 0)], &[]);
+    assert_eq!(added.error, ErrorCode::FetchSessionIdNotFound);
+    assert_eq!(metric(&server, "fetch_session_evictions_total"), 1);
+}
+
+#[test]
 fn a_waiting_fetch_is_woken_from_every_shard() {
     if is_apache_kafka() {
         return;

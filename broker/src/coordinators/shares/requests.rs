@@ -54,7 +54,7 @@ pub(crate) async fn advance_session(
         {
             tracing::warn!(
                 group = &*member.group,
-                "share session will expire: too many unknown, unauthorized or former partitions"
+                "share session will expire: too many current, unknown, unauthorized or former partitions"
             );
         }
         async move { turn }

@@ -10,6 +10,8 @@ use std::time::Duration;
 use protocol::{ErrorCode, TopicPartition};
 use runtime::{Nanos, ShardId};
 
+use crate::partitions::read::session::PARTITIONS_MAX;
+
 /// The session epochs that open and close a session.
 pub(crate) const INITIAL_SESSION_EPOCH: i32 = 0;
 pub(crate) const FINAL_SESSION_EPOCH: i32 = -1;
@@ -117,6 +119,8 @@ impl Session {
         }
         let forgotten = BTreeSet::from_iter(forgotten);
         self.partitions.retain(|id| !forgotten.contains(id));
+        is_incomplete |= self.partitions.len() > PARTITIONS_MAX;
+        self.partitions.truncate(PARTITIONS_MAX);
         is_incomplete || self.touched.len() - self.partitions.len() > FORGOTTEN_MAX
     }
 }
@@ -321,6 +325,18 @@ mod tests {
             |member, user| ShareMemberKey::new("g", member, Some((user, [127, 0, 0, 1].into())));
         assert_ne!(key("a", "b"), key("a", "c"));
         assert_ne!(key("ab", "c"), key("a", "bc"));
+    }
+
+    #[test]
+    fn session_holds_no_more_partitions_than_one_request() {
+        let mut sessions = Sessions::default();
+        let mut send = |epoch, changes| {
+            let update = sessions.advance(Nanos::ZERO, &member("a"), request(epoch, changes), 1);
+            update.map(|it| (it.partitions.len(), it.overflowed))
+        };
+        assert_eq!(send(0, changes(&Vec::from_iter(0..25_000), &[])), Ok((25_000, false)));
+        assert_eq!(send(1, changes(&[25_000], &[0])), Ok((25_000, false)));
+        assert_eq!(send(2, changes(&[25_001], &[])), Ok((25_000, true)));
     }
 
     #[test]

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::kafka::fetch::FetchPartition;
+use protocol::reader::Limits;
 use protocol::{ErrorCode, Offset, PartitionIndex, TopicId, TopicPartition};
 use runtime::Nanos;
 
@@ -19,6 +20,9 @@ use super::{PartitionFetch, PartitionFetchResult};
 use crate::partitions::closest_replica::ReadSource;
 use crate::shard::fetch_sessions::SessionSize;
 
+/// A fetch may read all partitions of its session without yielding, so a session holds no more of
+/// them than one request may list.
+pub(crate) const PARTITIONS_MAX: usize = Limits::REQUEST.record_partitions as usize;
 /// The memory of a partition in a session, with its index entry, its watcher and unused capacity.
 const PARTITION_BYTES: usize = 256;
 /// The memory of a topic in a session, without its name.

@@ -1,6 +1,7 @@
 //! Fetch requests with a session (KIP-227). See `docs/internals/fetch-sessions.md`.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use futures_lite::future::or;
 use metadata::topic_name;
@@ -8,7 +9,7 @@ use protocol::ErrorCode;
 use protocol::kafka::fetch::head::FetchHead;
 
 use super::Fetch;
-use crate::partitions::read::session::{FetchSession, ReadContext};
+use crate::partitions::read::session::{FetchSession, PARTITIONS_MAX, ReadContext};
 use crate::partitions::read::{Attempt, LongPoll, first_of};
 use crate::partitions::response::EncodedResponse;
 use crate::server::kafka::RequestError;
@@ -18,6 +19,7 @@ use crate::shard::metrics::Count;
 const INITIAL_EPOCH: i32 = 0;
 /// The epoch of a full fetch without a session. It closes the session that it names.
 const FINAL_EPOCH: i32 = -1;
+const LOG_INTERVAL: Duration = Duration::from_mins(1);
 
 /// How a request is served.
 pub(super) enum FetchKind {
@@ -63,6 +65,14 @@ pub(super) fn classify(fetch: &Fetch<'_>) -> FetchKind {
         // As in Kafka, an empty session is closed.
         cache.remove(shard, connection);
         return FetchKind::Empty(ErrorCode::None);
+    }
+    if session.size().partitions > PARTITIONS_MAX {
+        if shard.network.connections.may_log("fetch session", shard.world.now(), LOG_INTERVAL) {
+            tracing::warn!(max = PARTITIONS_MAX, "closed a fetch session with too many partitions");
+        }
+        shard.metrics.add(Count::FetchSessionEvictions, 1);
+        cache.remove(shard, connection);
+        return FetchKind::Empty(ErrorCode::FetchSessionIdNotFound);
     }
     match cache.resize(shard, connection, session.size()) {
         true => FetchKind::Session(session),
