@@ -28,6 +28,9 @@ use crate::shard::{Shard, ShardGone};
 /// How long a metadata change waits for new logs to become durable.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The number of partitions whose leaders a large election changes without yielding.
+const LEADER_CHANGES_PER_STEP: usize = 1_000;
+
 /// A partition and the shard that owns it.
 pub(crate) type PartitionOwner = (TopicPartition, ShardId);
 
@@ -53,6 +56,28 @@ pub(crate) async fn reconcile(
         }
     }
     Ok(())
+}
+
+/// Splits a long update of `image` into several if it only changes the leaders, ISRs or replica
+/// order of existing partitions. Such records are independent of each other. Any other update stays
+/// whole, because its records may be consistent only together.
+pub(crate) fn split_leader_changes(image: &Image, next: MetadataChange) -> Vec<MetadataChange> {
+    let keeps_replicas = |record: &Record| {
+        let Record::Partition(new) = record else { return false };
+        image.partition(new.topic, new.index).is_some_and(|old| {
+            old.replicas.len() == new.replicas.len()
+                && old.replicas.iter().all(|it| new.replicas.contains(it))
+        })
+    };
+    match &next {
+        MetadataChange::Records(records)
+            if records.len() > LEADER_CHANGES_PER_STEP && records.iter().all(keeps_replicas) =>
+        {
+            let steps = records.chunks(LEADER_CHANGES_PER_STEP);
+            steps.map(|step| MetadataChange::Records(step.into())).collect()
+        }
+        _ => vec![next],
+    }
 }
 
 /// Returns the replicas that `records` newly assign to this broker.
@@ -401,4 +426,50 @@ fn partitions_of(topics: Vec<&Rc<Topic>>) -> impl Iterator<Item = (&Topic, Topic
     topics.into_iter().flat_map(|topic| {
         topic.indexed().map(move |(index, _)| (&**topic, TopicPartition { topic: topic.id, index }))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use metadata::record::PartitionRecord;
+    use protocol::{BrokerId, PartitionIndex, TopicId};
+
+    use super::*;
+
+    const TOPIC: TopicId = TopicId::new([1; 16]);
+
+    fn partition(index: i32, replicas: [i32; 2]) -> Record {
+        let replicas = replicas.map(|it| BrokerId::new(it).expect("not negative")).to_vec();
+        Record::Partition(PartitionRecord {
+            topic: TOPIC,
+            index: PartitionIndex::new(index).expect("not negative"),
+            leader: Some(replicas[0]),
+            in_sync: replicas.clone(),
+            replicas,
+            leader_epoch: LeaderEpoch::ZERO,
+            partition_epoch: 0,
+            eligible: vec![],
+            target: vec![],
+            adding: vec![],
+        })
+    }
+
+    #[test]
+    fn only_an_update_of_nothing_but_leaders_is_split() {
+        let all = |replicas| (0..2_500).map(move |index| partition(index, replicas));
+        let topic = |topic, name: &str| Record::TopicCreated { topic, name: name.to_owned() };
+        let mut image = Image::default();
+        for record in [topic(TOPIC, "t")].into_iter().chain(all([1, 2])) {
+            image.apply(&record).expect("a valid record");
+        }
+        let lengths = |last: Option<Record>| {
+            let records: Vec<Record> = all([2, 1]).chain(last).collect();
+            let steps = split_leader_changes(&image, MetadataChange::Records(records[..].into()));
+            assert!(steps.iter().flat_map(MetadataChange::records).eq(&records));
+            steps.iter().map(|it| it.records().len()).collect::<Vec<_>>()
+        };
+        assert_eq!(lengths(None), [1_000, 1_000, 500]);
+        assert_eq!(lengths(Some(partition(0, [1, 3]))), [2_501], "a replica moves");
+        assert_eq!(lengths(Some(partition(2_500, [1, 2]))), [2_501], "a partition is added");
+        assert_eq!(lengths(Some(topic(TopicId::new([2; 16]), "u"))), [2_501]);
+    }
 }

@@ -27,7 +27,7 @@ use protocol::{ErrorCode, Offset};
 use runtime::sync::Notify;
 use runtime::{Nanos, ShardId, TaskClass};
 
-use crate::cluster::{change_log, inventory};
+use crate::cluster::{apply, change_log, inventory};
 use crate::config::Membership;
 use crate::controller_client::decide::{self, ChangeError};
 use crate::shard::limits::{self, Limit};
@@ -241,9 +241,12 @@ impl ControllerLink {
                 }
             };
             self.persist_cluster_state(shard, &tail).await?;
-            change_log::log_partition_changes(shard, next.records());
-            shard.world.yield_if_needed().await;
-            new_replicas.apply(shard, tail.image(), next, Vec::new()).await?;
+            let steps = apply::split_leader_changes(&shard.view.image(), next);
+            for step in steps {
+                change_log::log_partition_changes(shard, step.records());
+                shard.world.yield_if_needed().await;
+                new_replicas.apply(shard, tail.image(), step, Vec::new()).await?;
+            }
             self.set_applied(tail.image().version());
             self.confirm_metadata(shard);
         }

@@ -57,6 +57,37 @@ pub(super) fn move_leaders(cluster: &Cluster) {
     cluster.prefer(TIMEOUT, rotate).unwrap();
 }
 
+/// Both the election and the session are too large for one step on a shard.
+#[test]
+fn a_large_session_sees_every_partition_of_a_large_election() {
+    if is_apache_kafka() {
+        return;
+    }
+    const PARTITIONS: i32 = 2_100;
+    let cluster = start_cluster("large-election", 2, "");
+    create_topic(&cluster, PARTITIONS);
+    let mut session = Session::new(Client::connect(cluster.brokers[0].plan.kafka), BY_ID);
+    let mut errors = session.fetch(&from_start(PARTITIONS), &[]).partitions;
+    for leader in [2, 1] {
+        let order = |it: &Partition| match it.topic.as_str() {
+            "t" => vec![leader, 3 - leader],
+            _ => it.replicas.clone(),
+        };
+        cluster.prefer(TIMEOUT, order).unwrap();
+        let expected = if leader == 1 { ErrorCode::None } else { ErrorCode::NotLeaderOrFollower };
+        until("every partition of the session has changed its leader", || {
+            errors.extend(session.fetch(&[], &[]).partitions);
+            errors.len() == PARTITIONS as usize && errors.values().all(|it| it.error == expected)
+        });
+    }
+    let mut wire = Wire::connect(cluster.brokers[0].plan.kafka).unwrap();
+    produce(&mut wire, ("t", PARTITIONS - 1), 10);
+    until("the record is returned", || {
+        session.fetch(&[], &[]).with_records() == [("t", PARTITIONS - 1)]
+    });
+    end_cluster(cluster);
+}
+
 #[test]
 fn sessions_follow_redirects_a_silent_leader_and_a_new_leader() {
     if is_apache_kafka() {

@@ -4,9 +4,10 @@
 //! A partition is *idle* if its last read succeeded, its log has not reported a change since, and
 //! the fetch offset is at the end of its visible records. A partition of the session that is not
 //! idle is always in the queue, and a fetch reads only those. For each request, call
-//! [`FetchSession::begin`], then `plan` and `record` for each read, then `finish`.
+//! [`FetchSession::begin`], then `take_changes`, `plan` and `record` for each read, then `finish`.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,8 +21,8 @@ use super::{PartitionFetch, PartitionFetchResult};
 use crate::partitions::closest_replica::ReadSource;
 use crate::shard::fetch_sessions::SessionSize;
 
-/// A fetch may read all partitions of its session without yielding, so a session holds no more of
-/// them than one request may list.
+/// A response may list all partitions of its session and is encoded without yielding, so a session
+/// holds no more of them than one request may list.
 pub(crate) const PARTITIONS_MAX: usize = Limits::REQUEST.record_partitions as usize;
 /// The memory of a partition in a session, with its index entry, its watcher and unused capacity.
 const PARTITION_BYTES: usize = 256;
@@ -366,13 +367,9 @@ impl FetchSession {
         }
     }
 
-    /// Takes the changes that the logs have reported, and returns the partitions to read. `resolve`
-    /// looks up and authorizes the topic of every partition that the response may contain.
-    pub(crate) fn plan(
-        &mut self,
-        resolve: impl Fn(TopicKey<'_>) -> Result<TopicId, ErrorCode>,
-        source: impl Fn(TopicPartition) -> ReadSource,
-    ) -> Vec<PartitionFetch> {
+    /// Takes the changes that the logs have reported. Returns the number of partitions that the
+    /// response may contain; [`Self::plan`] must then cover all of them, in order.
+    pub(crate) fn take_changes(&mut self) -> usize {
         let committed = self.context.committed;
         self.signal.take(|slot| {
             let it = &mut self.partitions[slot as usize];
@@ -386,9 +383,21 @@ impl FetchSession {
         });
         self.reading.clear();
         self.has_rejected = false;
-        let mut fetches = Vec::with_capacity(self.queue.len());
+        self.queue.len()
+    }
+
+    /// Appends to `fetches` those partitions in `range` that must be read. `resolve` looks up and
+    /// authorizes the topic of every partition in the range.
+    pub(crate) fn plan(
+        &mut self,
+        range: Range<usize>,
+        resolve: impl Fn(TopicKey<'_>) -> Result<TopicId, ErrorCode>,
+        source: impl Fn(TopicPartition) -> ReadSource,
+        fetches: &mut Vec<PartitionFetch>,
+    ) {
+        let committed = self.context.committed;
         let mut resolved = (u32::MAX, Ok(TopicId::ZERO));
-        for &slot in &self.queue {
+        for &slot in &self.queue[range] {
             let it = &mut self.partitions[slot as usize];
             if resolved.0 != it.topic {
                 resolved = (it.topic, resolve(self.topics[it.topic as usize].key()));
@@ -414,15 +423,14 @@ impl FetchSession {
                 }
             }
         }
-        fetches
     }
 
-    /// Whether the last [`Self::plan`] has found a partition that cannot be read.
+    /// Whether [`Self::plan`] has found a partition that cannot be read.
     pub(crate) const fn has_rejected(&self) -> bool {
         self.has_rejected
     }
 
-    /// Stores the results of the partitions that the last [`Self::plan`] returned.
+    /// Stores the results of the partitions that [`Self::plan`] selected.
     pub(crate) fn record(&mut self, results: &[PartitionFetchResult]) {
         debug_assert_eq!(results.len(), self.reading.len());
         for (slot, result) in self.reading.iter().zip(results) {

@@ -37,7 +37,7 @@ use incremental::FetchKind;
 const READ_COMMITTED: i8 = 1;
 /// The usual size of a partition in a response, without its records.
 const PARTITION_BYTES: usize = 48;
-/// The number of partitions of a large request that are planned without yielding.
+/// The number of partitions of a large request or session that are planned without yielding.
 const PARTITIONS_PER_STEP: usize = 1024;
 
 /// Reads the partitions, waits for records if necessary, and builds the response.
@@ -161,6 +161,9 @@ impl Fetch<'_> {
                 partitions.push(PartitionResponse { topic: key, topic_number, index, result });
             }
         }
+        if self.authorizer.is_enabled() {
+            self.authorize_again(&mut partitions).await;
+        }
         if self.request.is_large() {
             Box::pin(shard.world.yield_if_needed()).await;
         }
@@ -227,12 +230,17 @@ impl Fetch<'_> {
         }
     }
 
-    /// Removes the records of one topic if the client lost access to it while the fetch waited.
-    fn authorize_again(&self, image: &Image, partitions: &mut [PartitionResponse<'_>]) {
-        if partitions.iter().any(|it| it.result.bytes > 0)
-            && let Err(code) = self.resolve(image, partitions[0].topic)
-        {
-            partitions.iter_mut().for_each(|it| it.result = PartitionFetchResult::error(code));
+    /// Removes the records of the topics to which the client lost access while the fetch waited.
+    /// Call it after the last read.
+    async fn authorize_again(&self, partitions: &mut [PartitionResponse<'_>]) {
+        let shard = &self.request.shard;
+        for (count, topic) in partitions.chunk_by_mut(same_topic).enumerate() {
+            if topic.iter().any(|it| it.result.bytes > 0)
+                && let Err(code) = self.resolve(&shard.view.image(), topic[0].topic)
+            {
+                topic.iter_mut().for_each(|it| it.result = PartitionFetchResult::error(code));
+            }
+            shard.world.yield_after(count).await;
         }
     }
 
@@ -245,8 +253,6 @@ impl Fetch<'_> {
         permit: Option<Permit>,
     ) -> Result<EncodedResponse, RequestError> {
         let (request, shard) = (self.request, &self.request.shard);
-        let same_topic =
-            |a: &PartitionResponse<'_>, b: &PartitionResponse<'_>| a.topic_number == b.topic_number;
         request.count_outcome(head.error_code);
         head.throttle_time_ms = request.throttle_time_ms(ClientQuotas::throttle_time);
         head.topic_count = partitions.chunk_by(same_topic).count();
@@ -259,9 +265,6 @@ impl Fetch<'_> {
         let mut hints = LeaderHints::new(&image, &request.caller.listener.name);
         for topic in partitions.chunk_by_mut(same_topic) {
             let key = topic[0].topic;
-            if self.authorizer.is_enabled() {
-                self.authorize_again(&image, topic);
-            }
             match key {
                 TopicKey::Name(name) => writer.topic(name, TopicId::ZERO, topic.len())?,
                 TopicKey::Id(id) => writer.topic("", id, topic.len())?,
@@ -314,6 +317,10 @@ impl Fetch<'_> {
             ..PartitionData::default()
         }
     }
+}
+
+const fn same_topic(a: &PartitionResponse<'_>, b: &PartitionResponse<'_>) -> bool {
+    a.topic_number == b.topic_number
 }
 
 /// The partitions of a request without a session, in request order.

@@ -8,7 +8,7 @@ use metadata::topic_name;
 use protocol::ErrorCode;
 use protocol::kafka::fetch::head::FetchHead;
 
-use super::Fetch;
+use super::{Fetch, PARTITIONS_PER_STEP};
 use crate::partitions::read::session::{FetchSession, PARTITIONS_MAX, ReadContext};
 use crate::partitions::read::{Attempt, LongPoll, first_of};
 use crate::partitions::response::EncodedResponse;
@@ -131,10 +131,17 @@ pub(super) async fn fetch(
     };
     session.begin(context, rack, poll.now());
     let (mut results, permit) = loop {
-        let fetches = {
-            let image = shard.view.image();
-            session.plan(|topic| fetch.resolve(&image, topic), |id| fetch.source(&image, id))
-        };
+        let count = session.take_changes();
+        let (mut fetches, mut start) = (Vec::with_capacity(count), 0);
+        while start < count {
+            if count > PARTITIONS_PER_STEP {
+                Box::pin(shard.world.yield_if_needed()).await;
+            }
+            let (image, end) = (shard.view.image(), count.min(start + PARTITIONS_PER_STEP));
+            let source = |id| fetch.source(&image, id);
+            session.plan(start..end, |topic| fetch.resolve(&image, topic), source, &mut fetches);
+            start = end;
+        }
         if session.has_rejected() {
             poll.end_wait();
         }
@@ -150,7 +157,14 @@ pub(super) async fn fetch(
     session.record(&results);
     fetch.charge(&mut results);
     let head = FetchHead { session_id: session.id(), ..FetchHead::default() };
-    let response = fetch.respond(head, session.finish(results), permit);
+    let mut partitions = session.finish(results);
+    if fetch.authorizer.is_enabled() {
+        fetch.authorize_again(&mut partitions).await;
+    }
+    if partitions.len() > PARTITIONS_PER_STEP {
+        Box::pin(shard.world.yield_if_needed()).await;
+    }
+    let response = fetch.respond(head, partitions, permit);
     shard.reads.sessions.put_back(fetch.request.caller.stats.id, session, poll.now());
     response
 }
