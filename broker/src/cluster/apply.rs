@@ -194,6 +194,9 @@ impl Shard {
             failed.extend(created.err().map(|reason| (*id, reason)));
             self.world.yield_after(position).await;
         }
+        if failed.len() == ids.len() {
+            return failed;
+        }
         // A single wait is enough: the newest ticket covers all earlier ones.
         let durable = self.store.durable(self.store.newest_ticket());
         // A stalled or full disk must not block later metadata, such as a change of leaders. The

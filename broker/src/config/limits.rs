@@ -37,7 +37,8 @@ pub struct Limits {
     pub authentication_ms: u64,
     /// Maximum number of fetches waiting for records.
     pub waiting_fetches_max: usize,
-    /// Memory for fetch sessions, in bytes. A partition in a session counts as 256 bytes.
+    /// Memory for fetch sessions, in bytes. A partition in a session counts as 256 bytes. Share
+    /// sessions may use the same amount again.
     pub fetch_session_memory_bytes: usize,
     /// How long a new or recently used fetch session is safe from eviction, in milliseconds.
     pub fetch_session_eviction_ms: u64,

@@ -76,8 +76,9 @@ pub(crate) const ADMIN_CONCURRENCY: usize = 32;
 
 /// Maximum number of groups whose settings are cached.
 const CACHED_GROUPS_MAX: usize = 10_000;
-/// Maximum length in bytes of a group ID whose settings are cached.
-const CACHED_GROUP_ID_MAX: usize = 1_024;
+/// Maximum length of the ID of a group that fetches records. Every lookup of a share-partition
+/// compares it several times.
+pub(crate) const GROUP_ID_BYTES_MAX: usize = 1_024;
 
 /// A metadata version, and the settings of groups at that version, by group ID.
 type SettingsCache = (Offset, BTreeMap<Arc<str>, Rc<GroupSettings>>);
@@ -104,7 +105,7 @@ impl Shares {
             settings: Settings::new(config),
             contexts: CoordinatorPartitions::default(),
             partitions: RefCell::default(),
-            sessions: RefCell::default(),
+            sessions: RefCell::new(Sessions::new(config.limits.fetch_session_memory_bytes)),
             timers: Timers::default(),
             group_settings: RefCell::default(),
             stalled_memory: Semaphore::new(config.limits.fetch_memory_bytes),
@@ -196,7 +197,7 @@ impl Shares {
             return Rc::clone(settings);
         }
         let settings = Rc::new(GroupSettings::of(shard, &image, group));
-        if group.len() <= CACHED_GROUP_ID_MAX {
+        if group.len() <= GROUP_ID_BYTES_MAX {
             cache.1.insert(Arc::clone(group), Rc::clone(&settings));
         }
         settings

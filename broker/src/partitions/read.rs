@@ -352,13 +352,20 @@ fn wakeups<'a>(
 ) -> Vec<LocalFuture<()>> {
     let mut wakeups: Vec<LocalFuture<()>> = Vec::new();
     let mut by_owner: Map<ShardId, Vec<Awaited>> = Map::default();
-    for (fetch, result) in read {
+    let awaited = read.map(|(fetch, result)| {
         let seen = result.visible_end(fetch.committed);
-        let awaited = match result.tier {
+        match result.tier {
             Tier::Loading => Awaited::Loaded(fetch.partition, fetch.offset),
             Tier::Local | Tier::Remote => Awaited::Records(fetch.partition, seen, fetch.committed),
-        };
-        match shard.view.owner(fetch.partition) {
+        }
+    });
+    // A request may repeat a partition, and an append wakes all its waiters without yielding.
+    let mut awaited: Vec<Awaited> = awaited.collect();
+    awaited.sort_unstable();
+    awaited.dedup();
+    for awaited in awaited {
+        let (Awaited::Records(id, ..) | Awaited::Loaded(id, _)) = awaited;
+        match shard.view.owner(id) {
             Some(owner) if owner == shard.id => wakeups.push(on_new_records(shard, awaited)),
             Some(owner) => by_owner.entry(owner).or_default().push(awaited),
             None => {}
@@ -387,7 +394,7 @@ pub(crate) async fn wait_for_any(
 }
 
 /// What a fetch waits for in one partition.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Awaited {
     /// Records after this offset; the flag is set if the consumer uses `read_committed`.
     Records(TopicPartition, i64, bool),

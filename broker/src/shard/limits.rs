@@ -41,7 +41,7 @@ limits! {
     FetchMemory "fetch-memory-bytes" "fetches wait for memory";
     WaitingFetches "waiting-fetches-max" "fetches return without waiting for records";
     FetchSessions "max.incremental.fetch.session.cache.slots" "further consumers fetch without a session, which costs more CPU";
-    FetchSessionMemory "fetch-session-memory-bytes" "further consumers fetch without a session, which costs more CPU";
+    FetchSessionMemory "fetch-session-memory-bytes" "further consumers fetch without a session, which costs more CPU, and large share sessions are rejected";
     Partitions "partitions-max" "new partitions are rejected";
     PartitionChangeRate "partition-changes-per-second" "topic changes are throttled";
     Producers "producers-max" "the least recently active producers are forgotten";

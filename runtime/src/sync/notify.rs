@@ -20,8 +20,11 @@ pub struct Notify {
     generation: Cell<u64>,
     /// Set by a `notify_one` that found no waiter.
     permit: Cell<bool>,
-    /// The waiters that have not been notified, by ascending ticket.
-    waiters: RefCell<VecDeque<(u64, Waker)>>,
+    /// The waiters that have not been notified, by ascending ticket. A cancelled waiter leaves
+    /// `None`, because removal from the middle takes linear time. The first is never `None`.
+    waiters: RefCell<VecDeque<(u64, Option<Waker>)>>,
+    /// The number of `None` entries in `waiters`.
+    cancelled: Cell<usize>,
     next_ticket: Cell<u64>,
 }
 
@@ -40,8 +43,9 @@ impl Notify {
     /// Wakes the oldest waiter. If there is none, the next wait completes immediately.
     pub fn notify_one(&self) {
         let first = self.waiters.borrow_mut().pop_front();
-        match first {
-            Some((_, waker)) => waker.wake(),
+        self.remove_cancelled();
+        match first.and_then(|(_, waker)| waker) {
+            Some(waker) => waker.wake(),
             None => self.permit.set(true),
         }
     }
@@ -50,7 +54,7 @@ impl Notify {
     #[inline]
     pub fn notify_all(&self) {
         self.generation.set(self.generation.get().wrapping_add(1));
-        if self.waiting() > 0 {
+        if !self.waiters.borrow().is_empty() {
             self.wake_all();
         }
     }
@@ -58,8 +62,11 @@ impl Notify {
     fn wake_all(&self) {
         // Take the queue first: a waker may run arbitrary code that re-enters this `Notify`.
         let mut waiters = self.waiters.take();
+        self.cancelled.set(0);
         while let Some((_, waker)) = waiters.pop_front() {
-            waker.wake();
+            if let Some(waker) = waker {
+                waker.wake();
+            }
         }
         // The same tasks usually wait again, so reuse the allocation.
         let mut next = self.waiters.borrow_mut();
@@ -71,7 +78,19 @@ impl Notify {
     /// Number of registered waiters.
     #[inline]
     pub fn waiting(&self) -> usize {
-        self.waiters.borrow().len()
+        self.waiters.borrow().len() - self.cancelled.get()
+    }
+
+    /// Removes the cancelled waiters at the front, or all of them once they are the majority.
+    fn remove_cancelled(&self) {
+        let mut waiters = self.waiters.borrow_mut();
+        while waiters.pop_front_if(|(_, waker)| waker.is_none()).is_some() {
+            self.cancelled.set(self.cancelled.get() - 1);
+        }
+        if self.cancelled.get() > waiters.len() / 2 {
+            waiters.retain(|(_, waker)| waker.is_some());
+            self.cancelled.set(0);
+        }
     }
 
     /// The index of a waiter in the queue, or `None` if it has been notified.
@@ -104,7 +123,11 @@ impl Notified<'_> {
     fn poll_queue(&mut self, waker: &Waker) -> Poll<()> {
         let notify = self.notify;
         match self.ticket.map(|ticket| notify.position(ticket)) {
-            Some(Some(at)) => notify.waiters.borrow_mut()[at].1.clone_from(waker),
+            Some(Some(at)) => {
+                if let Some(stored) = &mut notify.waiters.borrow_mut()[at].1 {
+                    stored.clone_from(waker);
+                }
+            }
             Some(None) => {
                 self.ticket = None;
                 return Poll::Ready(());
@@ -112,7 +135,7 @@ impl Notified<'_> {
             None if notify.permit.take() => return Poll::Ready(()),
             None => {
                 let ticket = notify.next_ticket.replace(notify.next_ticket.get() + 1);
-                notify.waiters.borrow_mut().push_back((ticket, waker.clone()));
+                notify.waiters.borrow_mut().push_back((ticket, Some(waker.clone())));
                 self.ticket = Some(ticket);
             }
         }
@@ -120,11 +143,12 @@ impl Notified<'_> {
     }
 
     fn cancel(&self, ticket: u64) {
-        match self.notify.position(ticket) {
-            Some(at) => drop(self.notify.waiters.borrow_mut().remove(at)),
-            // This future received a `notify_one` but was not polled again, so pass it on.
-            None => self.notify.notify_one(),
-        }
+        let notify = self.notify;
+        // Without a position, this future received a `notify_one` that it must pass on.
+        let Some(at) = notify.position(ticket) else { return notify.notify_one() };
+        let _waker = notify.waiters.borrow_mut()[at].1.take();
+        notify.cancelled.set(notify.cancelled.get() + 1);
+        notify.remove_cancelled();
     }
 }
 

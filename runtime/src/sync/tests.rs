@@ -71,6 +71,21 @@ fn notify_one_skips_cancelled_waiters_and_keeps_the_order() {
 }
 
 #[test]
+fn notify_keeps_the_order_when_most_waiters_in_the_middle_are_cancelled() {
+    let notify = Notify::new();
+    let mut waiters: Vec<_> = (0..100).map(|_| Box::pin(notify.notified())).collect();
+    assert!(waiters.iter_mut().all(|waiter| poll(waiter.as_mut()).is_pending()));
+    waiters.drain(1..98);
+    assert_eq!(notify.waiting(), 3);
+    notify.notify_one();
+    notify.notify_one();
+    let ready = waiters.iter_mut().map(|waiter| poll(waiter.as_mut()).is_ready());
+    assert_eq!(ready.collect::<Vec<_>>(), [true, true, false]);
+    notify.notify_all();
+    assert_eq!(notify.waiting(), 0);
+}
+
+#[test]
 fn oneshot_delivers_value_or_reports_dropped_half() {
     let (sender, receiver) = oneshot();
     sender.send(7).unwrap();

@@ -193,8 +193,8 @@ impl Transactions {
     /// The first offset of the earliest transaction that is open, or whose marker is at or above
     /// `settled`.
     pub(crate) fn first_undecided(&self, settled: i64) -> Option<i64> {
-        let unsettled = self.unsettled.iter().filter(|it| it.marker >= settled);
-        let ended = unsettled.map(|it| it.transaction.first).min();
+        let from = self.unsettled.partition_point(|it| it.marker < settled);
+        let ended = self.unsettled.range(from..).map(|it| it.transaction.first).min();
         let open = self.firsts.first().map(|(first, _)| *first);
         [open, ended].into_iter().flatten().min()
     }

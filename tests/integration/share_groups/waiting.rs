@@ -205,8 +205,8 @@ fn waiting_member_acquires_nothing_after_its_permission_is_revoked() {
     let mut client = server.connect();
     assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
     set(&mut client, &[("share.auto.offset.reset", "earliest")]);
-    let allow = |operation| {
-        let rule = ["acl", "add", "--allow", "User:*", "--operation", operation, "--topic", "t"];
+    let allow = |operation, [kind, name]: [&str; 2]| {
+        let rule = ["acl", "add", "--allow", "User:*", "--operation", operation, kind, name];
         crate::cli::stdout(&mut crate::cli::command(&server.plan, &rule), "");
     };
     produce(&mut client, 1);
@@ -219,9 +219,19 @@ fn waiting_member_acquires_nothing_after_its_permission_is_revoked() {
     until("the fetch waits", || waits() > before);
 
     // The topic's first ACL ends the access that every client had.
-    allow("write");
+    allow("write", ["--topic", "t"]);
     produce(&mut client, 1);
     assert_eq!(member.receive_fetch(pending), Err(ErrorCode::TopicAuthorizationFailed));
-    allow("read");
+    allow("read", ["--topic", "t"]);
     assert_eq!(member.wait_for_some(10), [(1, 1, 1)], "no delivery attempt was used");
+
+    let before = waits();
+    member.wait_ms = 60_000;
+    let pending = member.send_fetch(10, &[(1, 1, ACCEPT)]);
+    until("the fetch waits", || waits() > before);
+    allow("describe", ["--group", "g"]);
+    produce(&mut client, 1);
+    assert_eq!(member.receive_fetch(pending), Ok(vec![]));
+    allow("read", ["--group", "g"]);
+    assert_eq!(member.wait_for_some(10), [(2, 2, 1)], "no delivery attempt was used");
 }

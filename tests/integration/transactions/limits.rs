@@ -17,6 +17,40 @@ use super::*;
 use crate::fixture::Fixture;
 
 #[test]
+fn s21_a_fetch_response_lists_a_limited_number_of_aborted_transactions() {
+    if is_apache_kafka() {
+        return;
+    }
+    let server = Server::start(&["--shards", "2"]);
+    let mut client = server.connect();
+    assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
+    let begin = |number: i32| {
+        let mut producer = Producer::begin(&server, &number.to_string(), TxnVersion::V1, 600_000);
+        assert_eq!(producer.send("aborted"), ErrorCode::None);
+        producer
+    };
+    for mut producer in (0..50).map(begin).collect::<Vec<_>>() {
+        assert_eq!(producer.end(false), ErrorCode::None);
+    }
+    crate::wait::until("all markers are written", || read(&mut client, true).ends == (100, 100));
+
+    // All 50 transactions overlap the last record.
+    let partition =
+        FetchPartition { fetch_offset: 49, partition_max_bytes: 100, ..Default::default() };
+    let topic = FetchTopic { topic: "t", partitions: vec![partition; 3_000], ..Default::default() };
+    let request = FetchRequest { isolation_level: 1, topics: vec![topic], ..Default::default() };
+    let response = client.call(Api::Fetch, 12, &request);
+    let body = response.read::<FetchResponse<'_>>();
+    for (position, it) in body.responses[0].partitions.iter().enumerate() {
+        let has_records = it.records.is_some_and(|records| !records.is_empty());
+        let returned = (it.error_code, has_records, it.aborted_transactions.as_ref().map(Vec::len));
+        let is_within_limit = position < 2_000;
+        let aborted = if is_within_limit { 50 } else { 0 };
+        assert_eq!(returned, (ErrorCode::None, is_within_limit, Some(aborted)), "{position}");
+    }
+}
+
+#[test]
 fn s18_transactional_ids_are_limited() {
     let limits = "[limits]\ntransactional-ids-max = 10\n";
     let server = Server::start_with(&["--shards", "1"], limits);

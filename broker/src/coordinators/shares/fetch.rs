@@ -75,6 +75,14 @@ impl ShareFetchParams {
             subject.is_allowed(image.acls(), Operation::Read, ResourceType::Topic, &topic.name)
         })
     }
+
+    /// Like [`Self::may_read`], for the permission on the group.
+    fn may_use_group(&self, shard: &Shard) -> bool {
+        self.subject.as_ref().is_none_or(|subject| {
+            let (image, group) = (shard.view.image(), &self.member.group);
+            subject.is_allowed(image.acls(), Operation::Read, ResourceType::Group, group)
+        })
+    }
 }
 
 /// The per-request state that accompanies [`ShareFetchParams`].
@@ -480,7 +488,12 @@ async fn acquire_from_partition(
             seen.is_too_large = !params.at_least_one;
             break;
         }
-        if !share.readers.borrow().has(&request.member) {
+        // Authorize after the read, so that no record was written after a permission was revoked.
+        if !params.may_read(shard, partition.id) {
+            return Err(ErrorCode::TopicAuthorizationFailed);
+        }
+        // Clients expect a group's error for the whole request, which their next request gets.
+        if !share.readers.borrow().has(&request.member) || !params.may_use_group(shard) {
             return Ok(FetchedSharePartition::session_ended());
         }
         if let Some(part) = acquire_batches(shard, share, &settings, &request, from, found).await? {

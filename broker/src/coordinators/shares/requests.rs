@@ -24,6 +24,10 @@ use crate::partitions::read::cancellation::CancellationToken;
 use crate::shard::limits::{self, Limit};
 use crate::shard::{Shard, ShardGone};
 
+/// A release yields only beyond this many partitions, because the member's next session could
+/// acquire records during the yield and lose them to the release.
+const RELEASES_WITHOUT_YIELD: usize = 4_096;
+
 /// A member's acknowledgements for one partition.
 #[derive(Debug, Clone)]
 pub(crate) struct PartitionAcks {
@@ -46,8 +50,13 @@ pub(crate) async fn advance_session(
         let now = owner_shard.world.now();
         let turn =
             owner_shard.shares.sessions.borrow_mut().advance(now, &member, request, sessions_max);
+        let mut to_release = Vec::new();
         if turn == Err(ErrorCode::ShareSessionLimitReached) {
-            limits::reached(&owner_shard, Limit::ShareSessions);
+            // The client has given up its previous session, whose memory others may be waiting for.
+            to_release = owner_shard.shares.sessions.borrow_mut().close(&member);
+            let is_full = owner_shard.shares.sessions.borrow().len() >= sessions_max;
+            let limit = if is_full { Limit::ShareSessions } else { Limit::FetchSessionMemory };
+            limits::reached(&owner_shard, limit);
         }
         if turn.as_ref().is_ok_and(|it| it.overflowed)
             && owner_shard.network.connections.may_log("share session", now, Duration::from_mins(1))
@@ -57,7 +66,10 @@ pub(crate) async fn advance_session(
                 "share session will expire: too many current, unknown, unauthorized or former partitions"
             );
         }
-        async move { turn }
+        async move {
+            release_acquired(&owner_shard, &member, to_release).await;
+            turn
+        }
     });
     turn.await.map_err(ShardGone::code)?
 }
@@ -78,8 +90,13 @@ pub(crate) fn close_session_on_disconnect(
         shard.world.clone().spawn(TaskClass::Serve, async move {
             // A shard that has stopped has no sessions.
             let closed = shard.on(shard_id, close).await.unwrap_or_default();
-            let release = async |(member, ids)| release_acquired(&shard, &member, ids).await;
-            join_all(closed.into_iter().map(release)).await;
+            // One task for each session, so that other tasks can run between large sessions.
+            for (member, partitions) in closed {
+                let task_shard = Rc::clone(&shard);
+                shard.world.spawn(TaskClass::Serve, async move {
+                    release_acquired(&task_shard, &member, Vec::from_iter(partitions)).await;
+                });
+            }
         });
     });
 }
@@ -114,7 +131,10 @@ pub(crate) async fn release_acquired(
         // Run inside the future: the member's last acknowledgements are in a task that may not have
         // started yet.
         shard.on(shard_id, move |owner: Rc<Shard>| async move {
-            for partition in owned {
+            for (count, partition) in owned.into_iter().enumerate() {
+                if count >= RELEASES_WITHOUT_YIELD {
+                    owner.world.yield_after(count).await;
+                }
                 let key = SharePartitionKey { group: Arc::clone(&group), partition };
                 if let Some(share) = owner.shares.get(&key) {
                     share.leave(&owner, &member);

@@ -19,6 +19,11 @@ pub(crate) const FINAL_SESSION_EPOCH: i32 = -1;
 const UNRESOLVED_MAX: usize = 1_000;
 /// Maximum number of partitions that a session remembers after they have left it.
 const FORGOTTEN_MAX: usize = 10_000;
+/// Every session may remember this many partitions. Further ones count against the memory limit of
+/// all sessions, so that large sessions cannot lock small ones out.
+const GUARANTEED_PARTITIONS: usize = 100;
+/// The memory of a partition in a session.
+const PARTITION_BYTES: usize = 64;
 /// How long a session stays usable after it has exceeded one of these limits. The client must then
 /// open a new one, in which it lists all its partitions again.
 const OVERFLOW_LIFETIME: Duration = Duration::from_secs(30);
@@ -100,22 +105,26 @@ struct Session {
 }
 
 impl Session {
-    /// Adds and removes partitions. Returns whether that exceeded a limit.
-    fn apply(&mut self, changes: SessionChanges) -> bool {
-        let SessionChanges { mut added, unresolved, forgotten, .. } = changes;
+    /// Adds and removes partitions. Returns whether that exceeded a limit. No partition is new to
+    /// the session once it remembers `capacity` of them.
+    fn apply(&mut self, changes: SessionChanges, capacity: usize) -> bool {
+        let SessionChanges { added, unresolved, forgotten, .. } = changes;
         let mut is_incomplete = false;
-        for id in unresolved {
-            if self.unresolved < UNRESOLVED_MAX || self.touched.contains(&id) {
-                self.unresolved += usize::from(self.touched.insert(id));
-                added.push(id);
-            } else {
+        let mut known = match added.is_empty() && unresolved.is_empty() {
+            true => BTreeSet::new(),
+            false => self.partitions.iter().copied().collect(),
+        };
+        let added = added.into_iter().map(|id| (id, true));
+        for (id, is_resolved) in added.chain(unresolved.into_iter().map(|id| (id, false))) {
+            if self.touched.len() < capacity && (is_resolved || self.unresolved < UNRESOLVED_MAX) {
+                self.unresolved += usize::from(self.touched.insert(id) && !is_resolved);
+            } else if !self.touched.contains(&id) {
                 is_incomplete = true;
+                continue;
             }
-        }
-        if !added.is_empty() {
-            let mut known: BTreeSet<_> = self.partitions.iter().copied().collect();
-            self.touched.extend(&added);
-            self.partitions.extend(added.into_iter().filter(|id| known.insert(*id)));
+            if known.insert(id) {
+                self.partitions.push(id);
+            }
         }
         let forgotten = BTreeSet::from_iter(forgotten);
         self.partitions.retain(|id| !forgotten.contains(id));
@@ -126,17 +135,32 @@ impl Session {
 }
 
 /// The share sessions stored on one shard.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Sessions {
     sessions: BTreeMap<ShareMemberKey, Session>,
+    /// How many partitions all sessions together may remember beyond [`GUARANTEED_PARTITIONS`].
+    partitions_max: usize,
 }
 
 impl Sessions {
+    /// Creates an empty table whose large sessions share `memory_bytes`.
+    pub(crate) const fn new(memory_bytes: usize) -> Self {
+        Self { sessions: BTreeMap::new(), partitions_max: memory_bytes / PARTITION_BYTES }
+    }
+
+    /// How many partitions the member's session may remember beside the other sessions.
+    fn capacity(&self, member: &ShareMemberKey) -> usize {
+        let counted = |it: &Session| it.touched.len().saturating_sub(GUARANTEED_PARTITIONS);
+        let all: usize = self.sessions.values().map(counted).sum();
+        let others = all - self.sessions.get(member).map_or(0, counted);
+        GUARANTEED_PARTITIONS + self.partitions_max.saturating_sub(others)
+    }
+
     /// Applies a request to the member's session.
     ///
     /// # Errors
-    /// The session does not exist or has expired, the epoch is not the expected one, or the user
-    /// may open no further session.
+    /// The session does not exist or has expired, the epoch is not the expected one, or a new
+    /// session exceeds the limit on the number or the memory of sessions.
     pub(crate) fn advance(
         &mut self,
         now: Nanos,
@@ -146,7 +170,18 @@ impl Sessions {
     ) -> Result<SessionUpdate, ErrorCode> {
         let SessionRequest { epoch, changes, connection, user } = request;
         let mut to_release = Vec::new();
+        let listed = || changes.iter().flat_map(|it| it.added.iter().chain(&it.unresolved));
+        let may_grow = epoch == INITIAL_SESSION_EPOCH
+            || self
+                .sessions
+                .get(member)
+                .is_some_and(|it| listed().any(|id| !it.touched.contains(id)));
+        // Most requests list no new partition, and so avoid visiting all sessions.
+        let capacity = if may_grow { self.capacity(member) } else { 0 };
         if epoch == INITIAL_SESSION_EPOCH {
+            if changes.as_ref().is_some_and(|it| it.added.len() > capacity) {
+                return Err(ErrorCode::ShareSessionLimitReached);
+            }
             // Clients never acknowledge records from an abandoned session, so those would stay
             // locked.
             match self.sessions.remove(member) {
@@ -167,9 +202,10 @@ impl Sessions {
         }
         let session = self.sessions.get_mut(member).ok_or(ErrorCode::ShareSessionNotFound)?;
         if epoch == FINAL_SESSION_EPOCH {
-            let to_release = session.touched.iter().copied().collect();
-            self.sessions.remove(member);
-            return Ok(SessionUpdate { to_release, ..SessionUpdate::default() });
+            return Ok(SessionUpdate {
+                to_release: self.close(member),
+                ..SessionUpdate::default()
+            });
         }
         if epoch != INITIAL_SESSION_EPOCH {
             if epoch != session.next_epoch {
@@ -191,7 +227,7 @@ impl Sessions {
             // a later request has no acknowledgements and can be rejected.
             return Ok(SessionUpdate::default());
         }
-        let overflowed = session.apply(changes) && session.expires_at.is_none();
+        let overflowed = session.apply(changes, capacity) && session.expires_at.is_none();
         if overflowed {
             session.expires_at = Some(now + OVERFLOW_LIFETIME);
         }
@@ -210,14 +246,20 @@ impl Sessions {
             || user.is_some() && count < sessions_max + reserve && held() < reserve.div_ceil(4)
     }
 
+    /// Closes the member's session, if it has one. Returns the partitions in which the member may
+    /// still hold records.
+    pub(crate) fn close(&mut self, member: &ShareMemberKey) -> Vec<TopicPartition> {
+        self.sessions.remove(member).into_iter().flat_map(|it| it.touched).collect()
+    }
+
     /// Closes the sessions that a lost connection had opened. Returns their members, each with the
     /// partitions in which it may still hold records.
     pub(crate) fn close_on_disconnect(
         &mut self,
         connection: ConnectionId,
-    ) -> Vec<(ShareMemberKey, Vec<TopicPartition>)> {
+    ) -> Vec<(ShareMemberKey, BTreeSet<TopicPartition>)> {
         let closed = self.sessions.extract_if(.., |_, session| session.connection == connection);
-        closed.map(|(member, session)| (member, session.touched.into_iter().collect())).collect()
+        closed.map(|(member, session)| (member, session.touched)).collect()
     }
 
     /// Returns those of `partitions` that no session of the member will release when it ends.
@@ -264,7 +306,7 @@ mod tests {
 
     #[test]
     fn session_tracks_epoch_and_partitions() {
-        let mut sessions = Sessions::default();
+        let mut sessions = Sessions::new(64 << 20);
         let mut turn = |name: &str, epoch, changes| {
             let turn = sessions.advance(Nanos::ZERO, &member(name), request(epoch, changes), 2);
             turn.map(|turn| {
@@ -291,13 +333,13 @@ mod tests {
 
     #[test]
     fn disconnect_closes_only_the_sessions_it_opened() {
-        let mut sessions = Sessions::default();
+        let mut sessions = Sessions::new(64 << 20);
         let [first, second] = [1, 2].map(|number| (ShardId(0), number));
         for (name, connection) in [("a", first), ("b", first), ("c", first), ("a", second)] {
             let request = SessionRequest { connection, ..request(0, changes(&[4], &[])) };
             sessions.advance(Nanos::ZERO, &member(name), request, 9).expect("below the limit");
         }
-        let closed = |name| (member(name), vec![at(4)]);
+        let closed = |name| (member(name), BTreeSet::from([at(4)]));
         assert_eq!(sessions.close_on_disconnect(first), [closed("b"), closed("c")]);
         assert_eq!(sessions.untracked(&member("a"), vec![at(4), at(5)]), [at(5)]);
         assert_eq!(sessions.untracked(&member("b"), vec![at(4)]), [at(4)]);
@@ -307,7 +349,7 @@ mod tests {
 
     #[test]
     fn one_user_cannot_take_all_slots() {
-        let mut sessions = Sessions::default();
+        let mut sessions = Sessions::new(64 << 20);
         let mut open_all = |user: &str| {
             let open = |number: &u32| {
                 let request = SessionRequest { user: Some(user.into()), ..request(0, None) };
@@ -329,7 +371,7 @@ mod tests {
 
     #[test]
     fn session_holds_no_more_partitions_than_one_request() {
-        let mut sessions = Sessions::default();
+        let mut sessions = Sessions::new(64 << 20);
         let mut send = |epoch, changes| {
             let update = sessions.advance(Nanos::ZERO, &member("a"), request(epoch, changes), 1);
             update.map(|it| (it.partitions.len(), it.overflowed))
@@ -337,6 +379,25 @@ mod tests {
         assert_eq!(send(0, changes(&Vec::from_iter(0..25_000), &[])), Ok((25_000, false)));
         assert_eq!(send(1, changes(&[25_000], &[0])), Ok((25_000, false)));
         assert_eq!(send(2, changes(&[25_001], &[])), Ok((25_000, true)));
+    }
+
+    #[test]
+    fn large_sessions_share_the_memory_and_leave_space_for_small_ones() {
+        let mut sessions = Sessions::new(1_000 * PARTITION_BYTES);
+        let mut send = |name, epoch, count| {
+            let request = request(epoch, changes(&Vec::from_iter(0..count), &[]));
+            let update = sessions.advance(Nanos::ZERO, &member(name), request, 9);
+            update.map(|it| (it.partitions.len(), it.overflowed))
+        };
+        assert_eq!(send("a", 0, 1_101), Err(ErrorCode::ShareSessionLimitReached));
+        assert_eq!(send("a", 0, 1_100), Ok((1_100, false)));
+        assert_eq!(send("a", 0, 1_100), Ok((1_100, false)), "it replaces the first one");
+        assert_eq!(send("a", 1, 1_100), Ok((1_100, false)));
+        assert_eq!(send("b", 0, 101), Err(ErrorCode::ShareSessionLimitReached));
+        assert_eq!(send("b", 0, 100), Ok((100, false)));
+        assert_eq!(send("b", 1, 101), Ok((100, true)));
+        assert_eq!(send("a", -1, 0), Ok((0, false)));
+        assert_eq!(send("b", 0, 1_100), Ok((1_100, false)));
     }
 
     #[test]
@@ -352,7 +413,7 @@ mod tests {
             (unresolved(1_000), unresolved(1_001), 1_000),
             (forgotten(10_000), forgotten(10_001), 0),
         ] {
-            let mut sessions = Sessions::default();
+            let mut sessions = Sessions::new(64 << 20);
             let mut send = |seconds, epoch, changes| {
                 let now = Nanos::ZERO + Duration::from_secs(seconds);
                 let update = sessions.advance(now, &member("a"), request(epoch, changes), 1);

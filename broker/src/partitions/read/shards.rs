@@ -23,18 +23,29 @@ type Signal<'a> = Option<&'a Arc<ChangeSignal>>;
 /// The number of partitions that a shard reads without yielding.
 const PARTITIONS_PER_STEP: usize = 1024;
 
+/// A response takes no further records once it lists this many aborted transactions. The size
+/// limits count only records, and one small batch can overlap thousands of transactions.
+const ABORTED_MAX: usize = 100_000;
+
 /// The records that a response can still take.
 #[derive(Debug, Clone, Copy)]
 struct ResponseBudget {
     bytes: usize,
+    /// The number of aborted transactions.
+    aborted: usize,
     /// Whether the next batch is returned regardless of its size (KIP-74).
     is_first: bool,
 }
 
 impl ResponseBudget {
-    fn spend(&mut self, bytes: usize) {
-        self.bytes = self.bytes.saturating_sub(bytes);
-        self.is_first &= bytes == 0;
+    const fn new(bytes: usize) -> Self {
+        Self { bytes, aborted: ABORTED_MAX, is_first: true }
+    }
+
+    fn spend(&mut self, result: &PartitionFetchResult) {
+        self.aborted = self.aborted.saturating_sub(result.aborted.len());
+        self.bytes = if self.aborted == 0 { 0 } else { self.bytes.saturating_sub(result.bytes) };
+        self.is_first &= result.bytes == 0;
     }
 }
 
@@ -60,7 +71,7 @@ pub(super) async fn read(
     max_bytes: usize,
     signal: Signal<'_>,
 ) -> Vec<PartitionFetchResult> {
-    let mut budget = ResponseBudget { bytes: max_bytes, is_first: true };
+    let mut budget = ResponseBudget::new(max_bytes);
     // A partition without an owner gets its error on this shard.
     let owner = |fetch: &PartitionFetch| shard.view.owner(fetch.partition).unwrap_or(shard.id);
     let first = fetches.first().filter(|_| shard.count() > 1).map_or(shard.id, owner);
@@ -102,7 +113,7 @@ pub(super) async fn read(
         }
         for read in pending.drain(..) {
             let results = read.results(shard, signal).await;
-            budget.spend(results.iter().map(|it| it.bytes).sum());
+            results.iter().for_each(|it| budget.spend(it));
             by_shard.push(results.into_iter());
         }
     }
@@ -122,12 +133,12 @@ pub(super) async fn read(
         }
     }
     // Only the first batch may exceed a limit, and it displaces the records of later partitions.
-    let mut budget = ResponseBudget { bytes: max_bytes, is_first: true };
+    let mut budget = ResponseBudget::new(max_bytes);
     for (fetch, result) in fetches.iter().zip(&mut results) {
         if result.bytes > budget.bytes.min(fetch.max_bytes as usize) && !budget.is_first {
             result.remove_records();
         }
-        budget.spend(result.bytes);
+        budget.spend(result);
     }
     results
 }
@@ -182,8 +193,13 @@ async fn read_local(
     let mut results = Vec::with_capacity(fetches.len());
     for fetch in fetches {
         let result = read_partition(shard, fetch, budget, signal).await;
-        budget.spend(result.bytes);
+        budget.spend(&result);
+        // Finding the aborted transactions of a read can take a scan of many others.
+        let may_be_slow = fetch.committed && fetch.offset < result.last_stable_offset;
         results.push(result);
+        if may_be_slow && results.len() < fetches.len() {
+            shard.world.yield_if_needed().await;
+        }
     }
     results
 }
@@ -199,7 +215,7 @@ async fn read_in_steps(
     shard.world.yield_if_needed().await;
     for step in fetches.chunks(PARTITIONS_PER_STEP) {
         let read = read_local(shard, step, budget, signal).await;
-        budget.spend(read.iter().map(|it| it.bytes).sum());
+        read.iter().for_each(|it| budget.spend(it));
         results.extend(read);
         shard.world.yield_if_needed().await;
     }

@@ -23,6 +23,29 @@ use crate::shard::Shard;
 /// Maximum bytes of batches in one response; a single batch may exceed it.
 const RESPONSE_BYTES_MAX: usize = 8 << 20;
 
+/// The timing of the fetches on one connection.
+#[derive(Clone, Copy)]
+struct FetchHistory {
+    last: Nanos,
+    /// How many of the latest fetches each followed a silence of more than [`SILENCE_MAX`].
+    late_in_a_row: u8,
+}
+
+impl FetchHistory {
+    fn with_fetch_at(self, now: Nanos) -> Self {
+        let is_late = now.since(self.last) > SILENCE_MAX;
+        let late_in_a_row = if is_late { self.late_in_a_row.saturating_add(1) } else { 0 };
+        Self { last: now, late_in_a_row }
+    }
+
+    /// Whether the follower's requests show that it also receives responses. A follower that has
+    /// stopped receiving them can still send one fetch, but not a second one. Further late fetches
+    /// count, because a follower on a slow link may be late with every fetch.
+    const fn shows_connection(self) -> bool {
+        self.late_in_a_row != 1
+    }
+}
+
 /// The leader-side session of one follower connection.
 pub(crate) struct Session {
     shard: Weak<Shard>,
@@ -30,8 +53,7 @@ pub(crate) struct Session {
     number: u64,
     /// When a request last showed that the follower is connected, as [`Nanos`]. The feeds read it.
     last_request: Arc<AtomicU64>,
-    /// When the last fetch arrived, and how long after the fetch before it.
-    last_fetch: Cell<(Nanos, Duration)>,
+    fetches: Cell<FetchHistory>,
     /// The shards that have a feed for this session.
     owners: RefCell<BTreeSet<ShardId>>,
     /// The shards whose feeds have pending data.
@@ -94,7 +116,7 @@ impl Session {
             shard: Rc::downgrade(shard),
             number: newest.get(),
             last_request: Arc::default(),
-            last_fetch: Cell::new((shard.world.now(), Duration::ZERO)),
+            fetches: Cell::new(FetchHistory { last: shard.world.now(), late_in_a_row: 0 }),
             owners: RefCell::default(),
             ready_shards: RefCell::default(),
             wake: Notify::new(),
@@ -127,11 +149,9 @@ impl Session {
         let now = shard.world.now();
         shard.replication.followers.record_fetch(now);
         if wants_records {
-            self.last_fetch.set((now, now.since(self.last_fetch.get().0)));
+            self.fetches.set(self.fetches.get().with_fetch_at(now));
         }
-        // A follower that has stopped receiving responses can still send one more fetch. After a
-        // long silence, only the second fetch shows that the connection works in both directions.
-        if self.last_fetch.get().1 <= SILENCE_MAX {
+        if self.fetches.get().shows_connection() {
             self.last_request.store(now.get(), Ordering::Relaxed);
         }
         // A partition without an owning shard is rejected by this shard.
@@ -249,4 +269,19 @@ fn unpack(
     (outcome, bytes): (protocol::native::replica::ReplicaFetchOutcome, Vec<Bytes>),
 ) -> PartitionUpdate {
     PartitionUpdate { outcome, pieces: bytes.into_iter().map(RecordSlice::Bytes).collect() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_first_fetch_after_a_silence_is_ignored() {
+        let mut history = FetchHistory { last: Nanos::ZERO, late_in_a_row: 0 };
+        let shown = [1, 5, 6, 10, 14, 18].map(|seconds| {
+            history = history.with_fetch_at(Nanos::ZERO + Duration::from_secs(seconds));
+            history.shows_connection()
+        });
+        assert_eq!(shown, [true, false, true, false, true, true]);
+    }
 }

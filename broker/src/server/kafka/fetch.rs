@@ -147,6 +147,9 @@ impl Fetch<'_> {
         }
         let Request { shard, client, .. } = self.request;
         let (mut results, permit) = read::read(shard, &fetches, bounds, client).await;
+        if self.authorizer.is_enabled() {
+            self.authorize_again(&fetches, &mut results).await;
+        }
         self.charge(&mut results);
         let mut partitions = Vec::with_capacity(fetches.len() + rejected.len());
         let (mut results, mut rejected) = (results.into_iter(), rejected.into_iter().peekable());
@@ -160,9 +163,6 @@ impl Fetch<'_> {
                 let index = partition.partition;
                 partitions.push(PartitionResponse { topic: key, topic_number, index, result });
             }
-        }
-        if self.authorizer.is_enabled() {
-            self.authorize_again(&mut partitions).await;
         }
         if self.request.is_large() {
             Box::pin(shard.world.yield_if_needed()).await;
@@ -231,14 +231,25 @@ impl Fetch<'_> {
     }
 
     /// Removes the records of the topics to which the client lost access while the fetch waited.
-    /// Call it after the last read.
-    async fn authorize_again(&self, partitions: &mut [PartitionResponse<'_>]) {
-        let shard = &self.request.shard;
-        for (count, topic) in partitions.chunk_by_mut(same_topic).enumerate() {
-            if topic.iter().any(|it| it.result.bytes > 0)
-                && let Err(code) = self.resolve(&shard.view.image(), topic[0].topic)
-            {
-                topic.iter_mut().for_each(|it| it.result = PartitionFetchResult::error(code));
+    /// Call it after the last read. It checks the topics that were read, by id, because a name in
+    /// the request may belong to another topic by now.
+    async fn authorize_again(
+        &self,
+        fetches: &[PartitionFetch],
+        results: &mut [PartitionFetchResult],
+    ) {
+        let (shard, mut resolved) = (&self.request.shard, (TopicId::ZERO, Ok(TopicId::ZERO)));
+        let with_records = fetches.iter().zip(results).filter(|(_, result)| result.bytes > 0);
+        for (count, (fetch, result)) in with_records.enumerate() {
+            let topic = fetch.partition.topic;
+            if count == 0 || resolved.0 != topic {
+                resolved = (topic, self.resolve(&shard.view.image(), TopicKey::Id(topic)));
+            }
+            if let Err(code) = resolved.1 {
+                let is_by_name = code == ErrorCode::UnknownTopicId && !self.has_topic_ids();
+                let code = if is_by_name { ErrorCode::UnknownTopicOrPartition } else { code };
+                let is_watched = result.is_watched;
+                *result = PartitionFetchResult { is_watched, ..PartitionFetchResult::error(code) };
             }
             shard.world.yield_after(count).await;
         }
@@ -253,6 +264,8 @@ impl Fetch<'_> {
         permit: Option<Permit>,
     ) -> Result<EncodedResponse, RequestError> {
         let (request, shard) = (self.request, &self.request.shard);
+        let same_topic =
+            |a: &PartitionResponse<'_>, b: &PartitionResponse<'_>| a.topic_number == b.topic_number;
         request.count_outcome(head.error_code);
         head.throttle_time_ms = request.throttle_time_ms(ClientQuotas::throttle_time);
         head.topic_count = partitions.chunk_by(same_topic).count();
@@ -317,10 +330,6 @@ impl Fetch<'_> {
             ..PartitionData::default()
         }
     }
-}
-
-const fn same_topic(a: &PartitionResponse<'_>, b: &PartitionResponse<'_>) -> bool {
-    a.topic_number == b.topic_number
 }
 
 /// The partitions of a request without a session, in request order.

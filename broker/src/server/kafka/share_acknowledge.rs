@@ -172,7 +172,8 @@ pub(super) fn validate_member(
     if request.shard.view.image().feature(SHARE_VERSION).unwrap_or(0) < 1 {
         return Err(ErrorCode::UnsupportedVersion.into());
     }
-    let group = group.filter(|group| !group.is_empty()).ok_or(ErrorCode::InvalidGroupId)?;
+    let is_valid = |group: &&str| (1..=shares::GROUP_ID_BYTES_MAX).contains(&group.len());
+    let group = group.filter(is_valid).ok_or(ErrorCode::InvalidGroupId)?;
     if !authorizer.authorize(Operation::Read, ResourceType::Group, group) {
         return Err(ErrorCode::GroupAuthorizationFailed.into());
     }

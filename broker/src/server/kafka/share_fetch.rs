@@ -114,7 +114,7 @@ async fn serve(
         // reached.
         let _either_way = shard.world.timeout(wait, shard.until_stopping()).await;
     }
-    let SessionUpdate { mut partitions, to_release, .. } = turn?;
+    let SessionUpdate { partitions, to_release, .. } = turn?;
     request.yield_if_large().await;
     let unknown = requested.unknown.into_iter().map(|(topic, index, code)| ((topic, index), code));
     let mut result = PartitionResults { unknown: unknown.collect(), ..PartitionResults::default() };
@@ -129,7 +129,7 @@ async fn serve(
     }
     shares::release_acquired(shard, &member_key, to_release).await;
     let lists_unknown = !result.unknown.is_empty();
-    remove_unreadable(request, authorizer, &mut partitions, &mut result.unknown);
+    let partitions = readable(request, authorizer, partitions, &mut result.unknown).await;
     request.yield_if_large().await;
     // Acknowledgements are applied even if the client is throttled.
     let now = shard.world.now();
@@ -164,18 +164,19 @@ async fn serve(
     Ok((member_key, result))
 }
 
-/// Moves the session's partitions that cannot be read now to `errors`. Their existence, ACLs and
-/// topic names may have changed since they were added.
-fn remove_unreadable(
+/// Returns the session's partitions that can be read now, and adds the others to `errors`. Their
+/// existence, ACLs and topic names may have changed since they were added.
+async fn readable(
     request: &Request,
     authorizer: &Authorizer,
-    partitions: &mut Vec<TopicPartition>,
+    partitions: Vec<TopicPartition>,
     errors: &mut BTreeMap<(TopicId, i32), ErrorCode>,
-) {
+) -> Vec<TopicPartition> {
     let image = request.shard.view.image();
     // Each denial is audited, so check a denied topic only once.
     let mut denied = BTreeSet::new();
-    partitions.retain(|id| {
+    let mut readable = Vec::with_capacity(partitions.len());
+    for (count, id) in partitions.into_iter().enumerate() {
         let (topic, index) = (id.topic, id.index.get());
         let error = if denied.contains(&topic)
             || !authorizer.authorize_topic_id(Operation::Read, &image, topic)
@@ -188,8 +189,12 @@ fn remove_unreadable(
             share_acknowledge::find(&image, topic, index).err()
         };
         errors.extend(error.map(|code| ((topic, index), code)));
-        !errors.contains_key(&(topic, index))
-    });
+        if !errors.contains_key(&(topic, index)) {
+            readable.push(id);
+        }
+        request.shard.world.yield_after(count).await;
+    }
+    readable
 }
 
 /// Extracts the request's session changes and acknowledgements.

@@ -146,7 +146,12 @@ pub(super) async fn fetch(
             poll.end_wait();
         }
         let results = match poll.read(&fetches, Some(session.signal())).await {
-            Attempt::Complete(results, permit) => break (results, permit),
+            Attempt::Complete(mut results, permit) => {
+                if fetch.authorizer.is_enabled() {
+                    fetch.authorize_again(&fetches, &mut results).await;
+                }
+                break (results, permit);
+            }
             Attempt::Insufficient(results) => results,
         };
         session.record(&results);
@@ -157,10 +162,7 @@ pub(super) async fn fetch(
     session.record(&results);
     fetch.charge(&mut results);
     let head = FetchHead { session_id: session.id(), ..FetchHead::default() };
-    let mut partitions = session.finish(results);
-    if fetch.authorizer.is_enabled() {
-        fetch.authorize_again(&mut partitions).await;
-    }
+    let partitions = session.finish(results);
     if partitions.len() > PARTITIONS_PER_STEP {
         Box::pin(shard.world.yield_if_needed()).await;
     }
