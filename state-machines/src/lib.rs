@@ -10,6 +10,7 @@ pub mod groups {
     pub mod classic;
     pub mod consumer;
     pub mod share;
+    mod size;
     pub mod streams;
     mod subscribers;
     mod subscription;

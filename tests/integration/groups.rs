@@ -38,6 +38,7 @@ use member::{
 };
 
 pub(crate) mod member;
+mod memory;
 mod stale_offsets;
 mod statistics;
 

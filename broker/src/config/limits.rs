@@ -18,6 +18,8 @@ pub struct Limits {
     pub fetch_memory_bytes: u64,
     /// Maximum size of a fetch response, in bytes, regardless of the request's limit.
     pub fetch_max_bytes: u32,
+    /// Memory for responses that clients have not read, in bytes, without fetched records.
+    pub response_memory_bytes: usize,
     /// Number of pending responses at which the broker stops reading from a connection.
     pub connection_in_flight_max: usize,
     /// Bytes of pending responses at which the broker stops reading from a connection.
@@ -46,6 +48,14 @@ pub struct Limits {
     pub partitions_max: usize,
     /// Maximum number of consumer groups on this broker, across all shards.
     pub groups_max: usize,
+    /// Memory for the members and offsets of all groups that one shard coordinates, in bytes.
+    pub group_memory_bytes: usize,
+    /// Maximum size of the ids and subscriptions of one group's members, in bytes. Above the
+    /// default, the records of a group may be too large to replicate.
+    pub group_members_bytes: usize,
+    /// Memory for the offsets of one group, in bytes. An offset counts as 128 bytes plus its
+    /// metadata.
+    pub group_offsets_bytes: usize,
     /// Maximum number of topics with series in `/metrics`, across all shards.
     pub metrics_topics_max: usize,
     /// Maximum number of pairs of group and topic with series in `/metrics`, across all shards.
@@ -79,6 +89,7 @@ impl Default for Limits {
             request_memory_bytes: 256 * MIB,
             fetch_memory_bytes: 256 * MIB,
             fetch_max_bytes: 16 << 20,
+            response_memory_bytes: 64 << 20,
             connection_in_flight_max: 100,
             connection_pending_bytes: 8 << 20,
             connections_max: 10_000,
@@ -92,6 +103,9 @@ impl Default for Limits {
             fetch_session_eviction_ms: 120_000,
             partitions_max: 20_000,
             groups_max: 10_000,
+            group_memory_bytes: 64 << 20,
+            group_members_bytes: 10 << 20,
+            group_offsets_bytes: 16 << 20,
             metrics_topics_max: 2_000,
             metrics_group_topics_max: 5_000,
             transactional_ids_max: 100_000,

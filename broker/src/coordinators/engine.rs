@@ -438,10 +438,12 @@ where
     for id in ShardId::all(shard.count()) {
         let owner_shard = shard.on(id, move |owner_shard: Rc<Shard>| async move {
             let contexts = M::led_partitions(&owner_shard).all();
-            contexts
-                .iter()
-                .map(|context| context.check_serving().map(|()| work(context)))
-                .collect::<Vec<_>>()
+            let mut results = Vec::with_capacity(contexts.len());
+            for context in contexts {
+                results.push(context.check_serving().map(|()| work(&context)));
+                owner_shard.world.yield_if_needed().await;
+            }
+            results
         });
         for result in owner_shard.await.map_err(|_gone| ErrorCode::CoordinatorNotAvailable)? {
             all.push(result?);

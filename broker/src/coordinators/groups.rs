@@ -24,7 +24,7 @@ use crate::partitions::partition::Partition;
 use crate::shard::Shard;
 use crate::shard::limits::{self, Limit};
 use settings::Settings;
-use state::{Group, GroupMetadataManager, GroupPartition};
+use state::{Group, GroupKind, GroupMetadataManager, GroupPartition};
 
 mod admin;
 mod backup;
@@ -33,6 +33,7 @@ mod expire;
 mod kind;
 mod load;
 mod members;
+mod memory;
 mod migration;
 mod offset_requests;
 mod offsets;
@@ -77,6 +78,9 @@ pub(crate) use streams_members::{describe as describe_streams, heartbeat as stre
 /// The internal topic that stores group metadata and committed offsets.
 pub(crate) const TOPIC: &str = "__consumer_offsets";
 
+/// Maximum length of a new group's id. Every record of the group repeats it.
+pub(crate) const ID_BYTES_MAX: usize = 1_024;
+
 /// The group coordinator of one shard.
 pub(crate) struct Groups {
     pub(crate) settings: Rc<Settings>,
@@ -110,6 +114,11 @@ impl Groups {
         end: TransactionEnd,
     ) -> Result<OneshotReceiver<Result<(), ErrorCode>>, ErrorCode> {
         Ok(self.contexts.get(partition)?.end_transaction(shard, end))
+    }
+
+    /// Returns an estimate of the memory of this shard's groups, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.contexts.all().iter().map(|context| context.machine.bytes.get()).sum()
     }
 
     /// Returns the number of groups on this shard.
@@ -169,11 +178,14 @@ pub(crate) async fn create_topic(shard: &Rc<Shard>) -> Result<TopicId, ErrorCode
         .await
 }
 
-/// Creates an empty group unless it exists. Fails if the shard already has the maximum number of
-/// groups.
+/// Creates an empty group unless it exists. Fails if the group is being deleted, its id is too
+/// long, or the shard already has the maximum number of groups.
 fn ensure_group(shard: &Shard, context: &GroupPartition, id: &str) -> Result<(), ErrorCode> {
     if context.machine.groups.borrow().contains_key(id) {
-        return Ok(());
+        return check_not_deleting(context, id);
+    }
+    if id.len() > ID_BYTES_MAX {
+        return Err(ErrorCode::InvalidGroupId);
     }
     if !limits::admit(shard, Limit::Groups, shard.groups.len(), 1, shard.config.limits.groups_max) {
         return Err(ErrorCode::GroupMaxSizeReached);
@@ -181,4 +193,15 @@ fn ensure_group(shard: &Shard, context: &GroupPartition, id: &str) -> Result<(),
     let group = Group::new(&context.machine.settings.classic_config, shard.now());
     context.machine.groups.borrow_mut().insert(Rc::from(id), group);
     Ok(())
+}
+
+/// Fails with a retriable error while the group's offsets are being deleted in steps. A member that
+/// joined then would find only some of them.
+fn check_not_deleting(context: &GroupPartition, id: &str) -> Result<(), ErrorCode> {
+    let is_deleting =
+        |it: &Group| it.lock.strong_count() > 0 && !matches!(it.kind, GroupKind::Share(_));
+    match context.machine.groups.borrow().get(id).is_some_and(is_deleting) {
+        true => Err(ErrorCode::CoordinatorLoadInProgress),
+        false => Ok(()),
+    }
 }

@@ -76,9 +76,6 @@ pub(crate) const ADMIN_CONCURRENCY: usize = 32;
 
 /// Maximum number of groups whose settings are cached.
 const CACHED_GROUPS_MAX: usize = 10_000;
-/// Maximum length of the ID of a group that fetches records. Every lookup of a share-partition
-/// compares it several times.
-pub(crate) const GROUP_ID_BYTES_MAX: usize = 1_024;
 
 /// A metadata version, and the settings of groups at that version, by group ID.
 type SettingsCache = (Offset, BTreeMap<Arc<str>, Rc<GroupSettings>>);
@@ -197,7 +194,7 @@ impl Shares {
             return Rc::clone(settings);
         }
         let settings = Rc::new(GroupSettings::of(shard, &image, group));
-        if group.len() <= GROUP_ID_BYTES_MAX {
+        if group.len() <= super::groups::ID_BYTES_MAX {
             cache.1.insert(Arc::clone(group), Rc::clone(&settings));
         }
         settings

@@ -73,6 +73,11 @@ impl EncodedResponse {
         self.head
     }
 
+    /// The size of the response without its records, in bytes.
+    pub(crate) fn head_bytes(&self) -> usize {
+        self.head.len()
+    }
+
     /// The total size of the response, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes

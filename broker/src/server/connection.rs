@@ -57,6 +57,9 @@ mod writer;
 
 /// How long a connection handles requests that have already arrived before it yields.
 const PIPELINE_TIME_MAX: Duration = Duration::from_millis(2);
+/// Smaller responses do not count against `response-memory-bytes`. `connection-in-flight-max` and
+/// `connections-max` bound their memory.
+const UNCOUNTED_RESPONSE_BYTES: usize = 4_096;
 
 /// State shared by a connection's reader and writer tasks.
 pub(crate) struct Connection {
@@ -483,8 +486,13 @@ impl Connection {
 
     fn queue_response(&self, pending: PendingResponse) {
         let bytes = pending.bytes();
-        match pending {
-            PendingResponse::Ready(_) => self.tracer.on_complete(&self.shard, Position::Newest),
+        match &pending {
+            PendingResponse::Ready(response) => {
+                if response.head_bytes() > UNCOUNTED_RESPONSE_BYTES && !self.is_broker() {
+                    self.registration.add_unsent(response.head_bytes());
+                }
+                self.tracer.on_complete(&self.shard, Position::Newest);
+            }
             PendingResponse::Deferred(_) => self.commits.set(self.commits.get() + 1),
             PendingResponse::Append { .. } => {}
         }

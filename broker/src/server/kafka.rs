@@ -336,7 +336,8 @@ async fn authenticate(
 ///
 /// Each handler receives the authorizer as a parameter, so the compiler warns if one ignores it;
 /// only APIs marked `free` are open to every client. A `queued` handler takes ownership of its
-/// request and responds later, while the next request starts. The inter-broker APIs arrive only
+/// request and responds later, while the next request starts. A `listing` can have a large
+/// response to a small request; see [`Request::listing_turn`]. The inter-broker APIs arrive only
 /// over the native protocol.
 macro_rules! serve {
     (between brokers [$($inner:ident)*] $($api:ident => $file:ident $($way:ident)?;)*) => {
@@ -353,6 +354,10 @@ macro_rules! serve {
     (@ $request:ident $file:ident) => {
         respond($file::handle(&$request, &$request.authorizer()).await)
     };
+    (@ $request:ident $file:ident listing) => {{
+        let _turn = $request.listing_turn().await;
+        serve!(@ $request $file)
+    }};
     (@ $request:ident $file:ident free) => {
         respond($file::handle(&$request).await)
     };
@@ -369,14 +374,14 @@ serve! {
     ListOffsets => list_offsets;
     Metadata => metadata;
     OffsetCommit => offset_commit queued;
-    OffsetFetch => offset_fetch;
+    OffsetFetch => offset_fetch listing;
     FindCoordinator => find_coordinator;
     JoinGroup => join_group;
     Heartbeat => heartbeat;
     LeaveGroup => leave_group;
     SyncGroup => sync_group;
-    DescribeGroups => describe_groups;
-    ListGroups => list_groups;
+    DescribeGroups => describe_groups listing;
+    ListGroups => list_groups listing;
     SaslHandshake => sasl_handshake free;
     ApiVersions => api_versions free;
     CreateTopics => create_topics;
@@ -392,10 +397,10 @@ serve! {
     DescribeAcls => describe_acls;
     CreateAcls => create_acls;
     DeleteAcls => delete_acls;
-    DescribeConfigs => describe_configs;
+    DescribeConfigs => describe_configs listing;
     AlterConfigs => alter_configs;
     AlterReplicaLogDirs => alter_replica_log_dirs;
-    DescribeLogDirs => describe_log_dirs;
+    DescribeLogDirs => describe_log_dirs listing;
     SaslAuthenticate => sasl_authenticate free;
     CreatePartitions => create_partitions;
     DeleteGroups => delete_groups;
@@ -413,23 +418,23 @@ serve! {
     RemoveRaftVoter => remove_raft_voter;
     UpdateFeatures => update_features;
     DescribeCluster => describe_cluster;
-    DescribeProducers => describe_producers;
+    DescribeProducers => describe_producers listing;
     UnregisterBroker => unregister_broker;
-    DescribeTransactions => describe_transactions;
-    ListTransactions => list_transactions;
+    DescribeTransactions => describe_transactions listing;
+    ListTransactions => list_transactions listing;
     ConsumerGroupHeartbeat => consumer_group_heartbeat;
-    ConsumerGroupDescribe => consumer_group_describe;
+    ConsumerGroupDescribe => consumer_group_describe listing;
     GetTelemetrySubscriptions => get_telemetry_subscriptions free;
     PushTelemetry => push_telemetry free;
     ListConfigResources => list_config_resources;
     DescribeTopicPartitions => describe_topic_partitions;
     ShareGroupHeartbeat => share_group_heartbeat;
-    ShareGroupDescribe => share_group_describe;
+    ShareGroupDescribe => share_group_describe listing;
     ShareFetch => share_fetch;
     ShareAcknowledge => share_acknowledge;
     StreamsGroupHeartbeat => streams_group_heartbeat;
-    StreamsGroupDescribe => streams_group_describe;
-    DescribeShareGroupOffsets => describe_share_group_offsets;
+    StreamsGroupDescribe => streams_group_describe listing;
+    DescribeShareGroupOffsets => describe_share_group_offsets listing;
     AlterShareGroupOffsets => alter_share_group_offsets;
     DeleteShareGroupOffsets => delete_share_group_offsets;
     UnregisterController => unregister_controller;

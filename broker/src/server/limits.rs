@@ -13,6 +13,7 @@ pub(crate) fn sample(shard: &Shard) {
     let (connections_max, _) = settings::connections_max(shard, Ipv4Addr::UNSPECIFIED.into());
     let stats = shard.store.stats();
     let producers = usize::try_from(stats.producers).unwrap_or(usize::MAX);
+    let unsent = shard.network.connections.unsent_bytes();
     let [_, _, sessions] = shard.shares.counts();
     for (limit, used, max) in [
         (Limit::Connections, shard.network.connections.broker_connections(), connections_max),
@@ -20,6 +21,8 @@ pub(crate) fn sample(shard: &Shard) {
         (Limit::Partitions, shard.partition_count(), config.partitions_max),
         (Limit::Producers, producers, config.producers_max),
         (Limit::Groups, groups, config.groups_max),
+        (Limit::GroupMemory, shard.groups.bytes(), config.group_memory_bytes),
+        (Limit::ResponseMemory, unsent, config.response_memory_bytes),
         (Limit::ShareSessions, sessions, shard.shares.settings.sessions_max),
         (Limit::TransactionalIds, ids, config.transactional_ids_max),
         (Limit::OpenTransactions, shard.transactions.open(), config.open_transactions_max),

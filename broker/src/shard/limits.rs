@@ -39,6 +39,7 @@ limits! {
     ConnectionRate "connections-per-second" "new connections are delayed";
     RequestMemory "request-memory-bytes" "large requests wait for memory";
     FetchMemory "fetch-memory-bytes" "fetches wait for memory";
+    ResponseMemory "response-memory-bytes" "connections that do not read their responses are closed";
     WaitingFetches "waiting-fetches-max" "fetches return without waiting for records";
     FetchSessions "max.incremental.fetch.session.cache.slots" "further consumers fetch without a session, which costs more CPU";
     FetchSessionMemory "fetch-session-memory-bytes" "further consumers fetch without a session, which costs more CPU, and large share sessions are rejected";
@@ -47,6 +48,9 @@ limits! {
     Producers "producers-max" "the least recently active producers are forgotten";
     ProducerIdRate "producer-ids-per-minute" "new producers are throttled";
     Groups "groups-max" "new groups are rejected";
+    GroupMemory "group-memory-bytes" "groups above 8 KiB get no further members or offsets";
+    GroupMembersBytes "group-members-bytes" "new members of that group are rejected";
+    GroupOffsetsBytes "group-offsets-bytes" "commits that add offsets or metadata to that group are rejected";
     ClassicGroupSize "group.max.size" "new members of that group are rejected";
     ConsumerGroupSize "group.consumer.max.size" "new members of that group are rejected";
     StreamsGroupSize "group.streams.max.size" "new members of that group are rejected";

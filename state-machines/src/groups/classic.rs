@@ -19,6 +19,7 @@ use protocol::ErrorCode;
 use runtime::Nanos;
 
 use crate::Now;
+use crate::groups::size;
 
 mod join;
 mod leave;
@@ -179,6 +180,21 @@ impl ClassicGroup {
     /// Returns the generation.
     pub const fn epoch(&self) -> i32 {
         self.generation
+    }
+
+    /// Iterates over the id of each member, including pending ones, and an estimate of its settings
+    /// and subscription in bytes. [`JoinParams::bytes`] is the same estimate for a request.
+    pub fn member_bytes(&self) -> impl Iterator<Item = (&str, usize)> {
+        let members = self.members.iter().map(|(id, it)| {
+            let texts = size::texts([it.instance_id.as_deref(), Some(&it.client_id)]);
+            (&**id, texts + size::protocols(&it.protocols))
+        });
+        members.chain(self.pending.keys().map(|id| (&**id, 0)))
+    }
+
+    /// The total length of the members' assignments.
+    pub fn assignment_bytes(&self) -> usize {
+        self.members.values().map(|it| it.assignment.len()).sum()
     }
 
     /// Iterates over the member id and the client id of each member.

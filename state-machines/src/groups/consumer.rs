@@ -56,6 +56,7 @@ pub use subscription::{TopicCatalog, hash};
 
 pub use super::subscribers::SUBSCRIPTIONS_TOO_COSTLY;
 
+use crate::groups::size;
 use member::Member;
 
 /// A sorted set of topic partitions.
@@ -311,6 +312,23 @@ impl ConsumerGroup {
     /// Returns the group epoch.
     pub const fn epoch(&self) -> i32 {
         self.epoch
+    }
+
+    /// Iterates over the id of each member and an estimate of its settings and subscription in
+    /// bytes. A member that has left counts with 0 bytes until its removal is written.
+    pub fn member_bytes(&self) -> impl Iterator<Item = (&str, usize)> {
+        let members = self.members.iter().map(|(id, it)| {
+            let optional = [&it.instance_id, &it.rack_id, &it.topic_regex, &it.assignor];
+            let texts = size::texts(optional.map(Option::as_deref)) + it.client_id.len();
+            let subscription = match &it.classic {
+                Some(classic) => size::protocols(&classic.protocols),
+                None => size::names(&it.topic_names),
+            };
+            (&**id, texts + subscription)
+        });
+        let writing = self.writing.iter().flat_map(|it| it.dirty.members.keys());
+        let changed = self.dirty.members.keys().chain(writing);
+        members.chain(changed.filter(|id| !self.members.contains_key(*id)).map(|id| (&**id, 0)))
     }
 
     /// Iterates over the member id and the client id of each member.

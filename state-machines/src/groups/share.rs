@@ -26,6 +26,7 @@ use super::consumer::{
     Action, ConsumerHeartbeatResult, GroupError, LEAVE_GROUP_EPOCH, Partitions, Reply, TopicCatalog,
 };
 use super::subscribers::{self, ListCopies, TopicNames};
+use crate::groups::size;
 use crate::{Now, Records};
 
 mod assign;
@@ -48,6 +49,14 @@ pub struct ShareHeartbeatParams {
     pub size_max: usize,
     /// The limit on the cost of the differences between the subscriptions in the group.
     pub cost_max: usize,
+}
+
+impl ShareHeartbeatParams {
+    /// An estimate of the settings and subscription in this request, in bytes.
+    pub fn bytes(&self) -> usize {
+        let names = self.topic_names.as_deref().map_or(0, size::names);
+        size::texts([self.rack_id.as_deref(), Some(&self.client_id)]) + names
+    }
 }
 
 #[derive(Debug)]
@@ -340,6 +349,15 @@ impl ShareGroup {
     /// Returns the group epoch.
     pub const fn epoch(&self) -> i32 {
         self.epoch
+    }
+
+    /// Iterates over the id of each member and an estimate of its settings and subscription in
+    /// bytes.
+    pub fn member_bytes(&self) -> impl Iterator<Item = (&str, usize)> {
+        self.members.iter().map(|(id, it)| {
+            let texts = size::texts([it.rack_id.as_deref(), Some(&it.client_id)]);
+            (&**id, texts + size::names(&it.topic_names))
+        })
     }
 
     /// Iterates over the member id and the client id of each member.

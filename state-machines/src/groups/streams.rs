@@ -25,6 +25,7 @@ use runtime::Nanos;
 use super::classic::WaiterId;
 use super::consumer::{Action, ConsumerGroupState, GroupError, Reply, TopicCatalog};
 use crate::Now;
+use crate::groups::size;
 use member::Member;
 use persist::RecordKey;
 use topology::Layout;
@@ -236,6 +237,24 @@ impl StreamsGroup {
     /// Returns the group epoch.
     pub const fn epoch(&self) -> i32 {
         self.epoch
+    }
+
+    /// Iterates over the id of each member and an estimate of its settings in bytes. The topology
+    /// is listed under an empty id. A member that has left counts with 0 bytes until its removal is
+    /// written.
+    pub fn member_bytes(&self) -> impl Iterator<Item = (&str, usize)> {
+        let members = self.members.iter().map(|(id, member)| {
+            let it = &member.profile;
+            let optional = [it.instance_id.as_deref(), it.rack_id.as_deref(), Some(&it.process_id)];
+            let host = it.endpoint.as_ref().map_or(0, |(host, _)| host.len());
+            (&**id, size::texts(optional) + it.client_id.len() + host + size::tags(&it.tags))
+        });
+        let changed = self.dirty.iter().chain(self.writing.iter().flat_map(|it| &it.keys));
+        let left = changed.filter_map(|key| match key {
+            RecordKey::Member(id) if !self.members.contains_key(id) => Some((&**id, 0)),
+            _ => None,
+        });
+        members.chain(left).chain(self.topology.iter().map(|it| ("", it.bytes.len())))
     }
 
     /// Iterates over the member id and the client id of each member.

@@ -17,8 +17,11 @@ pub(crate) fn topics(metadata: &[u8]) -> Option<impl Iterator<Item = &str>> {
     Vec::<&str>::decode(&mut from, PLAIN).ok().map(Vec::into_iter)
 }
 
-/// Returns the topics of all subscriptions, or `None` if one is not valid.
-pub(crate) fn all_topics<'a>(members: impl Iterator<Item = &'a [u8]>) -> Option<BTreeSet<&'a str>> {
+/// Returns the wanted topics of all subscriptions, or `None` if one is not valid.
+pub(crate) fn all_topics<'a>(
+    members: impl Iterator<Item = &'a [u8]>,
+    is_wanted: impl Fn(&str) -> bool,
+) -> Option<BTreeSet<&'a str>> {
     let mut all = BTreeSet::new();
     // The encoded list of the previous member. Most members have the same, and need no decoding.
     let mut previous: Option<&[u8]> = None;
@@ -28,7 +31,8 @@ pub(crate) fn all_topics<'a>(members: impl Iterator<Item = &'a [u8]>) -> Option<
             continue;
         }
         let mut length = size_of::<i32>();
-        all.extend(topics(metadata)?.inspect(|name| length += size_of::<i16>() + name.len()));
+        let names = topics(metadata)?.inspect(|name| length += size_of::<i16>() + name.len());
+        all.extend(names.filter(|name| is_wanted(name)));
         previous = list.get(..length);
     }
     Some(all)
@@ -58,8 +62,8 @@ mod tests {
         assert!(same_topics(two, b"\0\x01\0\0\0\x02\0\x01a\0\x01b"));
         assert!(!same_topics(two, b"\0\x01\0\0\0\x01\0\x01a"));
         let other = b"\0\x03\0\0\0\x02\0\x01b\0\x01c";
-        let all = all_topics([&two[..], two, other].into_iter());
-        assert_eq!(all, Some(BTreeSet::from(["a", "b", "c"])));
+        let all = all_topics([&two[..], two, other].into_iter(), |name| name != "b");
+        assert_eq!(all, Some(BTreeSet::from(["a", "c"])));
         for bad in [&b""[..], b"\0", b"\0\0\x7f\xff\xff\xff", b"\0\0\0\0\0\x01\0\x05ab"] {
             assert!(topics(bad).is_none(), "{bad:?}");
             assert!(!same_topics(bad, bad), "{bad:?}");

@@ -129,6 +129,29 @@ fn connect_as(port: u16, user: &str) -> Client {
 }
 
 #[test]
+fn s23_the_partitions_of_open_transactions_are_limited() {
+    if is_apache_kafka() {
+        return;
+    }
+    let server = Server::start_with(&["--shards", "1"], "[limits]\nopen-transactions-max = 3\n");
+    assert_eq!(server.connect().create("t", 300, &[]), ErrorCode::None);
+    // Returns how many partitions the transaction can take.
+    let fill = |producer: &mut Producer| {
+        let add = |partition: &i32| {
+            producer.partition = *partition;
+            let code = with_retries(|| producer.add());
+            assert!(matches!(code, ErrorCode::None | ErrorCode::ThrottlingQuotaExceeded));
+            code == ErrorCode::None
+        };
+        (0..300).take_while(add).count()
+    };
+    let [mut a, mut b] = ["a", "b"].map(|id| Producer::begin(&server, id, TxnVersion::V1, 600_000));
+    assert_eq!([fill(&mut a), fill(&mut b)], [300, 100]);
+    assert_eq!(a.end(false), ErrorCode::None);
+    crate::wait::until("the ended transaction no longer counts", || fill(&mut b) == 300);
+}
+
+#[test]
 fn s23_open_transactions_are_limited_for_each_user_and_for_all() {
     const TOO_MANY: ErrorCode = ErrorCode::ThrottlingQuotaExceeded;
     if is_apache_kafka() {

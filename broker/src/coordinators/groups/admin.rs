@@ -1,6 +1,7 @@
 //! Administrative operations: listing, describing and deleting groups.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use protocol::ErrorCode;
 use runtime::sync::oneshot;
@@ -103,7 +104,7 @@ pub(crate) async fn describe(
 ///
 /// # Errors
 /// The group does not exist or has members, or its group coordinator is not available on this
-/// broker.
+/// broker. If a write fails, a group with thousands of offsets may have lost some of them.
 pub(crate) async fn delete(shard: &Rc<Shard>, group: &str) -> Result<(), ErrorCode> {
     let lock = match ShareGroupLock::acquire(shard, group).await {
         Ok((lock, partitions)) => {
@@ -116,16 +117,30 @@ pub(crate) async fn delete(shard: &Rc<Shard>, group: &str) -> Result<(), ErrorCo
     let is_share = lock.is_some();
     let id: String = group.to_owned();
     with_coordinator(shard, group, move |owner_shard, context: Rc<GroupPartition>| async move {
-        let idle = {
-            let groups = context.machine.groups.borrow();
-            let group = groups.get(id.as_str()).ok_or(ErrorCode::GroupIdNotFound)?;
-            group.kind.is_idle() && matches!(group.kind, GroupKind::Share(_)) == is_share
-        };
-        if !idle {
-            return Err(ErrorCode::NonEmptyGroup);
+        let id = Rc::from(id);
+        let mut _deleting = None;
+        // The last write removes the group together with its remaining offsets.
+        loop {
+            let partitions: Vec<_> = {
+                let groups = context.machine.groups.borrow();
+                let group = groups.get(&id).ok_or(ErrorCode::GroupIdNotFound)?;
+                if !group.kind.is_idle() || matches!(group.kind, GroupKind::Share(_)) != is_share {
+                    return Err(ErrorCode::NonEmptyGroup);
+                }
+                group.offsets.partitions().map(|it| it.0).take(expire::OFFSETS_PER_STEP).collect()
+            };
+            if partitions.len() < expire::OFFSETS_PER_STEP {
+                break;
+            }
+            if let Some(group) = context.machine.groups.borrow_mut().get_mut(&id) {
+                let lock = group.lock.upgrade().unwrap_or_default();
+                group.lock = Arc::downgrade(&lock);
+                _deleting = Some(lock);
+            }
+            expire::delete_offsets(&context, &owner_shard, &id, &partitions).await?;
         }
         let (done, response) = oneshot();
-        expire::remove(&context, &owner_shard, &Rc::from(id), Some(done));
+        expire::remove(&context, &owner_shard, &id, Some(done));
         response.await.map_err(|_closed| ErrorCode::NotCoordinator)?
     })
     .await

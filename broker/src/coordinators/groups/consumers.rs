@@ -13,8 +13,9 @@ use super::consumer::{
     ConsumerHeartbeat, ConsumerHeartbeatResult, GroupError, Partitions, RegexMatches,
     SUBSCRIPTIONS_TOO_COSTLY,
 };
+use super::memory::MemberRequest;
 use super::state::GroupPartition;
-use super::{migration, regexes};
+use super::{memory, migration, regexes};
 use crate::coordinators::engine::with_coordinator;
 use crate::shard::Shard;
 use crate::shard::acl_subject::AclSubject;
@@ -61,6 +62,9 @@ pub(crate) async fn heartbeat(
                 };
                 let response = match submitted {
                     Ok(response) => response.await.map_err(|_closed| ErrorCode::NotCoordinator)?,
+                    Err(error) if memory::has_rejected(&error) => {
+                        return Ok(ConsumerHeartbeatResult::error(error));
+                    }
                     Err(error) => ConsumerHeartbeatResult::error(error),
                 };
                 if response.message == Some(SUBSCRIPTIONS_TOO_COSTLY.message) {
@@ -113,6 +117,14 @@ fn submit_heartbeat(
     }
     let heartbeat = ConsumerHeartbeat { regex_matches, ..to_heartbeat(shard, context, request) };
     let (member_id, image) = (Rc::clone(&heartbeat.member_id), shard.view.image());
+    let request = MemberRequest {
+        group: &group,
+        member: &member_id,
+        epoch: heartbeat.epoch,
+        is_static: heartbeat.instance_id.is_some(),
+        bytes: heartbeat.bytes(),
+    };
+    memory::admit_member(shard, context, &request)?;
     let (waiter, response) = context.await_heartbeat();
     let submitted = context.with_consumer(shard, &group, |consumer, now, out| {
         consumer.heartbeat(now, waiter, heartbeat, &*image, out);

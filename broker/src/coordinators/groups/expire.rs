@@ -5,13 +5,15 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use protocol::ErrorCode;
 use protocol::kafka::group_log::GroupKey;
+use runtime::sync::oneshot;
 
 use super::classic::ClassicGroupState;
-use super::consumer;
 use super::offsets::{NamedPartition, OffsetAndMetadata, Offsets};
 use super::state::{Completion, WriteNotifier};
 use super::state::{Group, GroupKind, GroupPartition};
+use super::{consumer, memory};
 use crate::coordinators::engine::writer::Records;
 use crate::shard::Shard;
 
@@ -22,6 +24,7 @@ const EMPTY_GROUP_RETENTION: Duration = Duration::from_secs(60);
 pub(super) async fn run(context: &GroupPartition, shard: &Rc<Shard>) {
     let mut checked = shard.world.now();
     while !context.is_closed() {
+        memory::measure(shard, context).await;
         let interval = context.machine.settings.retention_check_interval.min(EMPTY_GROUP_RETENTION);
         // Stopping the broker interrupts the sleep; closing the partition does not.
         if shard.world.timeout(interval, shard.world.stopping()).await.is_ok()
@@ -32,7 +35,7 @@ pub(super) async fn run(context: &GroupPartition, shard: &Rc<Shard>) {
         let now = shard.world.now();
         if now.since(checked) >= context.machine.settings.retention_check_interval {
             checked = now;
-            delete_expired_offsets(context, shard);
+            delete_expired_offsets(context, shard).await;
             // A commit may have raced with the deletion of its topic, or a tombstone failed. Stale
             // offsets of a recreated topic stay hidden: a tombstone could erase a newer commit.
             let image = shard.view.image();
@@ -42,32 +45,44 @@ pub(super) async fn run(context: &GroupPartition, shard: &Rc<Shard>) {
     }
 }
 
-fn delete_expired_offsets(context: &GroupPartition, shard: &Shard) {
-    let now_ms = shard.world.wall_ms();
+async fn delete_expired_offsets(context: &GroupPartition, shard: &Shard) {
     let retention_ms =
         i64::try_from(context.machine.settings.retention.as_millis()).unwrap_or(i64::MAX);
-    let old: Vec<(Rc<str>, Vec<NamedPartition>)> = context
-        .machine
-        .groups
-        .borrow()
-        .iter()
-        .map(|(id, group)| (Rc::clone(id), expired_offsets(group, now_ms, retention_ms)))
-        .filter(|(_, partitions)| !partitions.is_empty())
-        .collect();
-    for (id, partitions) in old {
-        tracing::info!(
-            group = id.to_string(),
-            offsets = partitions.len(),
-            "removed expired offsets"
-        );
-        tombstone_offsets(context, shard, &id, partitions, None);
+    let groups = &context.machine.groups;
+    let ids: Vec<Rc<str>> = groups.borrow().keys().cloned().collect();
+    for id in ids {
+        shard.world.yield_if_needed().await;
+        // The offsets are selected again for each step, because a client may commit in between.
+        while !context.is_closed() {
+            let now_ms = shard.world.wall_ms();
+            let select = |group: &Group| expired_offsets(group, now_ms, retention_ms);
+            let mut partitions = groups.borrow().get(&id).map(select).unwrap_or_default();
+            partitions.truncate(OFFSETS_PER_STEP);
+            if partitions.is_empty() {
+                break;
+            }
+            tracing::info!(group = &*id, offsets = partitions.len(), "removed expired offsets");
+            if partitions.len() < OFFSETS_PER_STEP {
+                forget(context, shard, &id, &partitions);
+                break;
+            }
+            // A failure has been logged, and the next check tries again.
+            if delete_offsets(context, shard, &id, &partitions).await.is_err() {
+                break;
+            }
+        }
     }
 }
 
 /// Returns the partitions whose committed offsets have expired (KIP-211).
 fn expired_offsets(group: &Group, now_ms: i64, retention_ms: i64) -> Vec<NamedPartition> {
+    // A commit is not visible until it is written, and a tombstone behind it would erase it.
+    if group.commits_in_flight > 0 {
+        return Vec::new();
+    }
     let is_expired = |since_ms: i64| now_ms.saturating_sub(since_ms) >= retention_ms;
-    let subscribed = LazyCell::new(|| group.kind.subscribed_topics());
+    let names = group.offsets.all().map(|(name, _)| &**name);
+    let subscribed = LazyCell::new(|| group.kind.subscribed_topics(names));
     let is_unused = |topic: &str| subscribed.as_ref().is_some_and(|all| !all.contains(topic));
     let classic = match &group.kind {
         GroupKind::Classic(classic) => classic,
@@ -182,8 +197,37 @@ pub(super) fn remove(
     }
 }
 
-/// Deletes a group's committed offsets for `partitions`.
-pub(super) fn tombstone_offsets(
+/// Deletes a group's committed offsets for `partitions`. It starts all writes before it first
+/// waits, and returns once they are committed.
+///
+/// # Errors
+/// A write failed, or the group coordinator was closed. Some offsets may be deleted.
+pub(super) async fn delete_offsets(
+    context: &GroupPartition,
+    shard: &Shard,
+    id: &Rc<str>,
+    partitions: &[NamedPartition],
+) -> Result<(), ErrorCode> {
+    let mut responses = Vec::new();
+    for chunk in partitions.chunks(TOMBSTONES_PER_WRITE) {
+        let (done, response) = oneshot();
+        tombstone_offsets(context, shard, id, chunk.to_vec(), Some(done));
+        responses.push(response);
+    }
+    for response in responses {
+        response.await.map_err(|_closed| ErrorCode::NotCoordinator)??;
+    }
+    Ok(())
+}
+
+/// Like [`delete_offsets`], but does not wait for the writes.
+fn forget(context: &GroupPartition, shard: &Shard, id: &Rc<str>, partitions: &[NamedPartition]) {
+    for chunk in partitions.chunks(TOMBSTONES_PER_WRITE) {
+        tombstone_offsets(context, shard, id, chunk.to_vec(), None);
+    }
+}
+
+fn tombstone_offsets(
     context: &GroupPartition,
     shard: &Shard,
     id: &Rc<str>,
@@ -231,7 +275,9 @@ pub(super) fn forget_where(
 }
 
 /// Even with the longest group id, a batch of this many tombstones fits into a replication frame.
-pub(super) const TOMBSTONES_PER_WRITE: usize = 256;
+const TOMBSTONES_PER_WRITE: usize = 256;
+/// The number of a group's offsets that its deletion or their expiry removes without waiting.
+pub(super) const OFFSETS_PER_STEP: usize = 4_096;
 
 fn forget_in_each_group(
     context: &GroupPartition,
@@ -243,9 +289,7 @@ fn forget_in_each_group(
     let selected: Vec<_> = selected.filter(|(_, partitions)| !partitions.is_empty()).collect();
     drop(groups);
     for (id, partitions) in selected {
-        for chunk in Vec::from_iter(partitions).chunks(TOMBSTONES_PER_WRITE) {
-            tombstone_offsets(context, shard, &id, chunk.to_vec(), None);
-        }
+        forget(context, shard, &id, &Vec::from_iter(partitions));
     }
 }
 
@@ -293,6 +337,14 @@ mod tests {
         group.offsets.set("t", 0, Some(committed(DAY_MS, None)));
         group.offsets.set("u", 0, Some(committed(5 * DAY_MS, None)));
         group
+    }
+
+    #[test]
+    fn nothing_expires_while_a_commit_is_being_written() {
+        let mut group = group("", Vec::new());
+        assert_eq!(expired_topics(&group, 20), ["t", "u"]);
+        group.commits_in_flight = 1;
+        assert!(expired_topics(&group, 20).is_empty());
     }
 
     fn expired_topics(group: &Group, day: i64) -> Vec<String> {

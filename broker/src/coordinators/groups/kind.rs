@@ -71,10 +71,19 @@ impl GroupKind {
         }
     }
 
-    /// The topics that the members subscribe to, or `None` if that is unknown.
-    pub(super) fn subscribed_topics(&self) -> Option<BTreeSet<&str>> {
+    /// The topics that the members subscribe to, or `None` if that is unknown. Topics that are not
+    /// in `wanted` may be missing.
+    pub(super) fn subscribed_topics<'w>(
+        &self,
+        wanted: impl Iterator<Item = &'w str>,
+    ) -> Option<BTreeSet<&str>> {
         match self {
-            Self::Classic(group) => group.subscribed_topics(),
+            Self::Classic(group) => {
+                // The members may list half a million names, which a tree looks up too slowly.
+                #[expect(clippy::disallowed_types, reason = "its order is never used")]
+                let wanted: std::collections::HashSet<&str> = wanted.collect();
+                group.subscribed_topics(|name| wanted.contains(name))
+            }
             Self::Consumer(group) => group.subscribed_topics(),
             Self::Share(group) => Some(group.subscribed_topics()),
             Self::Streams(group) => Some(group.subscribed_topics()),

@@ -10,9 +10,10 @@ use uuid::Builder;
 
 use super::classic::{JoinParams, LeavingMember, MemberIdentity, SyncParams};
 use super::classic::{JoinResult, SyncResult};
+use super::memory::MemberRequest;
 use super::settings::MEMBER_BYTES_MAX;
 use super::state::GroupPartition;
-use super::{ensure_group, migration};
+use super::{ensure_group, memory, migration};
 use crate::coordinators::engine::with_coordinator;
 use crate::shard::Shard;
 use crate::shard::limits::{self, Limit};
@@ -71,6 +72,14 @@ pub(crate) async fn join(shard: &Rc<Shard>, request: JoinRequest) -> JoinResult 
                     }
                     migration::prepare_for_classic_member(&owner_shard, &context, &request.group)?;
                     let join = to_join(&owner_shard, request);
+                    let request = MemberRequest {
+                        group: &group,
+                        member: &join.member_id,
+                        epoch: 0,
+                        is_static: join.instance_id.is_some(),
+                        bytes: join.bytes(),
+                    };
+                    memory::admit_member(&owner_shard, &context, &request).map_err(|it| it.code)?;
                     let (waiter, response) = context.await_join();
                     let submitted = if context.is_consumer(&group) {
                         let image = owner_shard.view.image();
@@ -177,6 +186,9 @@ pub(crate) async fn sync(shard: &Rc<Shard>, request: SyncRequest) -> SyncResult 
                     .map(|(id, assignment)| (Rc::from(id), assignment))
                     .collect(),
             };
+            let bytes = sync.assignments.iter().map(|(_, assignment)| assignment.len()).sum();
+            memory::admit_assignments(&owner_shard, &context, &group, bytes)
+                .map_err(|error| error.code)?;
             let (waiter, response) = context.await_sync();
             let submitted = if context.is_consumer(&group) {
                 let image = owner_shard.view.image();
@@ -188,8 +200,14 @@ pub(crate) async fn sync(shard: &Rc<Shard>, request: SyncRequest) -> SyncResult 
                     classic.sync(now, waiter, sync, out);
                 })
             };
-            submitted.map_err(|_none| ErrorCode::UnknownMemberId)?;
-            response.await.map_err(|_closed| ErrorCode::NotCoordinator)
+            let result = match submitted {
+                Ok(()) => response.await.map_err(|_closed| ErrorCode::NotCoordinator),
+                Err(_none) => Err(ErrorCode::UnknownMemberId),
+            };
+            if bytes > 0 {
+                memory::measure_group(&context, &group);
+            }
+            result
         });
     synced.await.unwrap_or_else(SyncResult::error)
 }

@@ -12,8 +12,8 @@ use runtime::sync::oneshot;
 use super::classic::MemberIdentity;
 use super::offsets::{OffsetAndMetadata, Offsets};
 use super::state::Completion;
-use super::state::{GroupKind, GroupPartition};
-use super::{ensure_group, expire};
+use super::state::{Group, GroupKind, GroupPartition, OffsetChange};
+use super::{check_not_deleting, ensure_group, expire, memory};
 use crate::coordinators::engine::with_coordinator;
 use crate::coordinators::engine::writer::{Records, WriteKind as Author};
 use crate::shard::Shard;
@@ -90,6 +90,7 @@ fn queue(
     if context.is_share(&commit.group) {
         return Err(ErrorCode::GroupIdNotFound);
     }
+    check_not_deleting(context, &commit.group)?;
     if commit.transaction.is_some() {
         check_transactional(shard, context, &commit)?;
     } else {
@@ -108,6 +109,7 @@ fn queue(
     if cost > COMMIT_COST_MAX {
         return Err(ErrorCode::InvalidCommitOffsetSize);
     }
+    memory::admit_offsets(shard, context, &commit)?;
     let mut changes = Vec::with_capacity(count);
     for TopicOffsets { topic, topic_id, partitions } in commit.topics {
         let topic: Rc<str> = Rc::from(topic);
@@ -143,6 +145,9 @@ fn queue(
         let completion = Completion::Pending { group, producer: producer.get(), changes, done };
         context.write_as(shard, Author::InTransaction(producer, epoch), records, completion);
     } else {
+        if let Some(group) = context.machine.groups.borrow_mut().get_mut(id) {
+            group.commits_in_flight += 1;
+        }
         let changes = changes.into_iter().map(|((topic, index), one)| (topic, index, Some(one)));
         let completion =
             Completion::Offsets { group, changes: changes.collect(), done: Some(done) };
@@ -350,7 +355,8 @@ pub(crate) async fn delete_offsets(
             let group = groups.get(id.as_str()).ok_or(ErrorCode::GroupIdNotFound)?;
             let pending: BTreeSet<_> = group.offsets.pending_partitions().collect();
             // If the members' subscriptions are unknown, any offset may be in use.
-            let subscribed = group.kind.subscribed_topics().ok_or(match group.kind {
+            let names = topics.iter().map(|(name, _)| name.as_str());
+            let subscribed = group.kind.subscribed_topics(names).ok_or(match group.kind {
                 GroupKind::Consumer(_) => ErrorCode::CoordinatorLoadInProgress,
                 _ => ErrorCode::NonEmptyGroup,
             })?;
@@ -369,16 +375,33 @@ pub(crate) async fn delete_offsets(
                 to_delete.extend(known.map(|index| (Rc::clone(&topic), *index)));
             }
         }
-        let (id, mut responses) = (Rc::from(id), Vec::new());
-        for chunk in to_delete.chunks(expire::TOMBSTONES_PER_WRITE) {
-            let (done, response) = oneshot();
-            expire::tombstone_offsets(&context, &owner_shard, &id, chunk.to_vec(), Some(done));
-            responses.push(response);
-        }
-        for response in responses {
-            response.await.map_err(|_closed| ErrorCode::NotCoordinator)??;
-        }
+        expire::delete_offsets(&context, &owner_shard, &Rc::from(id), &to_delete).await?;
         Ok(codes)
     })
     .await
+}
+
+impl GroupPartition {
+    /// Applies a commit or a deletion of offsets whose write has completed.
+    pub(super) fn on_offsets_written(
+        &self,
+        shard: &Shard,
+        id: &Rc<str>,
+        changes: Vec<OffsetChange>,
+        has_succeeded: bool,
+    ) {
+        let mut groups = self.machine.groups.borrow_mut();
+        let is_commit = changes.first().is_some_and(|(.., committed)| committed.is_some());
+        if let Some(group) = groups.get_mut(id).filter(|_| is_commit) {
+            // The count is 0 if the group was deleted and created again during the write.
+            group.commits_in_flight = group.commits_in_flight.saturating_sub(1);
+        }
+        if has_succeeded {
+            let new = || Group::new(&self.machine.settings.classic_config, shard.now());
+            let group = groups.entry(Rc::clone(id)).or_insert_with(new);
+            for (topic, partition, committed) in changes {
+                group.offsets.set(&topic, partition, committed);
+            }
+        }
+    }
 }

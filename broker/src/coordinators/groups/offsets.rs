@@ -48,6 +48,10 @@ impl OffsetAndMetadata {
         current.is_none_or(|current| self.topic_id.is_some_and(|id| id != current))
     }
 
+    fn bytes(&self) -> usize {
+        offset_bytes(&self.metadata)
+    }
+
     /// Converts to the record value.
     pub(crate) fn record(&self) -> OffsetCommitValue<'_> {
         OffsetCommitValue {
@@ -64,6 +68,16 @@ impl OffsetAndMetadata {
 /// A topic name and a partition index.
 pub(crate) type NamedPartition = (Rc<str>, i32);
 
+/// An estimate of the memory of an offset with this metadata, in bytes.
+pub(super) const fn offset_bytes(metadata: &str) -> usize {
+    128 + metadata.len()
+}
+
+/// An estimate of the memory that a group needs for a topic besides its offsets, in bytes.
+pub(super) const fn topic_bytes(name: &str) -> usize {
+    256 + name.len()
+}
+
 /// The committed and pending offsets of one group.
 #[derive(Debug, Default)]
 pub(crate) struct Offsets {
@@ -77,6 +91,10 @@ pub(crate) struct Offsets {
     in_flight: BTreeMap<NamedPartition, u32>,
     /// The number of offset records applied so far, used as a sequence number.
     written: u64,
+    /// An estimate of the memory of `topics`.
+    committed_bytes: usize,
+    /// An estimate of the memory of `pending`.
+    pending_bytes: usize,
 }
 
 impl Offsets {
@@ -98,7 +116,8 @@ impl Offsets {
         if !self.pending.is_empty() {
             let partition = (Rc::from(topic), partition);
             if committed.is_none() {
-                self.pending.values_mut().for_each(|it| drop(it.remove(&partition)));
+                let removed = self.pending.values_mut().filter_map(|it| it.remove(&partition));
+                self.pending_bytes -= removed.map(|it| it.committed.bytes()).sum::<usize>();
             }
             self.orders.insert(partition, self.written);
         }
@@ -128,13 +147,16 @@ impl Offsets {
     ) {
         self.written += 1;
         let written = PendingOffset { order: self.written, committed };
-        self.pending.entry(producer).or_default().insert(partition, written);
+        self.pending_bytes += written.committed.bytes();
+        let replaced = self.pending.entry(producer).or_default().insert(partition, written);
+        self.pending_bytes -= replaced.map_or(0, |it| it.committed.bytes());
     }
 
     /// Applies or discards a producer's pending offsets when its transaction ends.
     pub(crate) fn end_transaction(&mut self, producer: i64, is_committed: bool) {
         let pending = self.pending.remove(&producer).unwrap_or_default();
         for (partition, PendingOffset { order, committed }) in pending {
+            self.pending_bytes -= committed.bytes();
             let newest = self.orders.get(&partition).copied().unwrap_or(0);
             if is_committed && newest < order {
                 self.put(&partition.0, partition.1, Some(committed));
@@ -171,23 +193,43 @@ impl Offsets {
     }
 
     fn put(&mut self, topic: &str, partition: i32, committed: Option<OffsetAndMetadata>) {
-        match committed {
-            Some(committed) => match self.topics.get_mut(topic) {
-                Some(partitions) => {
-                    partitions.insert(partition, committed);
-                }
-                None => {
+        let replaced = match committed {
+            Some(committed) => {
+                self.committed_bytes += committed.bytes();
+                if let Some(partitions) = self.topics.get_mut(topic) {
+                    partitions.insert(partition, committed)
+                } else {
+                    self.committed_bytes += topic_bytes(topic);
                     self.topics.insert(Rc::from(topic), BTreeMap::from([(partition, committed)]));
-                }
-            },
-            None => {
-                let Some(partitions) = self.topics.get_mut(topic) else { return };
-                partitions.remove(&partition);
-                if partitions.is_empty() {
-                    self.topics.remove(topic);
+                    None
                 }
             }
-        }
+            None => {
+                let Some(partitions) = self.topics.get_mut(topic) else { return };
+                let removed = partitions.remove(&partition);
+                if partitions.is_empty() {
+                    self.committed_bytes -= topic_bytes(topic);
+                    self.topics.remove(topic);
+                }
+                removed
+            }
+        };
+        self.committed_bytes -= replaced.map_or(0, |it| it.bytes());
+    }
+
+    /// An estimate of the memory of the committed offsets, in bytes.
+    pub(super) const fn committed_bytes(&self) -> usize {
+        self.committed_bytes
+    }
+
+    /// An estimate of the memory of the offsets in open transactions, in bytes.
+    pub(super) const fn pending_bytes(&self) -> usize {
+        self.pending_bytes
+    }
+
+    /// Returns the committed offsets of a topic, by partition index.
+    pub(super) fn of_topic(&self, topic: &str) -> Option<&BTreeMap<i32, OffsetAndMetadata>> {
+        self.topics.get(topic)
     }
 
     /// Returns the committed offset of a partition.
@@ -207,5 +249,31 @@ impl Offsets {
         self.topics.iter().flat_map(|(topic, partitions)| {
             partitions.iter().map(move |(index, committed)| ((Rc::clone(topic), *index), committed))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn size_follows_commits_transactions_and_deletions() {
+        let offset = |metadata| {
+            OffsetAndMetadata::of(&OffsetCommitValue { metadata, ..Default::default() }, None)
+        };
+        let sizes = |offsets: &Offsets| [offsets.committed_bytes(), offsets.pending_bytes()];
+        let mut offsets = Offsets::default();
+        offsets.set("t", 0, Some(offset("first")));
+        offsets.set("t", 0, Some(offset("ab")));
+        assert_eq!(sizes(&offsets), [257 + 130, 0]);
+        for (producer, index) in [(1, 0), (1, 0), (1, 1), (2, 1)] {
+            offsets.set_pending(producer, (Rc::from("t"), index), offset(""));
+        }
+        assert_eq!(sizes(&offsets), [387, 3 * 128]);
+        offsets.end_transaction(1, true);
+        assert_eq!(sizes(&offsets), [257 + 2 * 128, 128]);
+        offsets.set("t", 0, None);
+        offsets.set("t", 1, None);
+        assert_eq!(sizes(&offsets), [0, 0]);
     }
 }

@@ -12,9 +12,10 @@ use runtime::TaskClass;
 use runtime::sync::{OneshotReceiver, oneshot};
 
 use super::consumer::{ConsumerHeartbeatResult, GroupError, SUBSCRIPTIONS_TOO_COSTLY};
+use super::memory::MemberRequest;
 use super::share::{ShareGroup, ShareHeartbeatParams, ShareMemberDescription};
 use super::state::{Completion, GroupKind, GroupPartition};
-use super::{Group, ensure_group};
+use super::{Group, ensure_group, memory};
 use crate::coordinators::engine::{self, with_coordinator};
 use crate::coordinators::shares;
 use crate::shard::Shard;
@@ -121,6 +122,14 @@ fn submit_heartbeat(
     }
     let heartbeat = to_heartbeat(shard, request);
     let image = shard.view.image();
+    let request = MemberRequest {
+        group: &group,
+        member: &heartbeat.member_id,
+        epoch: heartbeat.epoch,
+        is_static: false,
+        bytes: heartbeat.bytes(),
+    };
+    memory::admit_member(shard, context, &request)?;
     let (waiter, response) = context.await_heartbeat();
     let submitted = context.with_share(shard, &group, |share, now, out| {
         share.heartbeat(now, waiter, heartbeat, image.as_ref(), out);

@@ -69,8 +69,11 @@ pub(crate) struct Group {
     /// The group's offset commit rate quota, created at the first commit.
     pub(crate) commit_quota: Option<Quota>,
     pub(super) rebalances: RebalanceLog,
-    /// The [`super::ShareGroupLock`] that an administrative request holds, if one does.
+    /// The number of commits outside transactions whose write has not completed.
+    pub(super) commits_in_flight: usize,
+    /// Held by a [`super::ShareGroupLock`], or while a group of another type is deleted in steps.
     pub(super) lock: Weak<()>,
+    pub(super) size: super::memory::GroupSize,
 }
 
 impl Group {
@@ -83,7 +86,9 @@ impl Group {
             timer: Timer::NONE,
             commit_quota: None,
             rebalances: RebalanceLog::default(),
+            commits_in_flight: 0,
             lock: Weak::new(),
+            size: super::memory::GroupSize::default(),
         }
     }
 
@@ -108,6 +113,8 @@ enum Responder {
 pub(crate) struct GroupMetadataManager {
     pub(crate) settings: Rc<Settings>,
     pub(crate) groups: RefCell<BTreeMap<Rc<str>, Group>>,
+    /// The sum of the groups' last measurements.
+    pub(super) bytes: Cell<usize>,
     /// For each producer with an open transaction, the groups in which it has pending offsets.
     in_transaction: RefCell<BTreeMap<i64, BTreeSet<Rc<str>>>>,
     waiting: RefCell<Map<WaiterId, Responder>>,
@@ -122,6 +129,7 @@ impl GroupMetadataManager {
         Self {
             settings: Rc::clone(settings),
             groups: RefCell::default(),
+            bytes: Cell::new(0),
             in_transaction: RefCell::default(),
             waiting: RefCell::default(),
             next_waiter: Cell::new(0),
@@ -531,9 +539,7 @@ impl GroupPartition {
                 });
             }
             Completion::Offsets { group, changes, done } => {
-                if outcome.is_ok() {
-                    self.set_offsets(shard, &group, changes);
-                }
+                self.on_offsets_written(shard, &group, changes, outcome.is_ok());
                 // Sending fails only if the request was cancelled.
                 let _sent = done.map(|done| done.send(outcome));
             }
@@ -561,16 +567,6 @@ impl GroupPartition {
                 // Sending fails only if the request was cancelled.
                 let _sent = done.map(|done| done.send(outcome));
             }
-        }
-    }
-
-    fn set_offsets(&self, shard: &Shard, id: &Rc<str>, changes: Vec<OffsetChange>) {
-        let mut groups = self.machine.groups.borrow_mut();
-        let group = groups
-            .entry(Rc::clone(id))
-            .or_insert_with(|| Group::new(&self.machine.settings.classic_config, shard.now()));
-        for (topic, partition, committed) in changes {
-            group.offsets.set(&topic, partition, committed);
         }
     }
 

@@ -9,11 +9,12 @@ use protocol::ErrorCode;
 use runtime::sync::OneshotReceiver;
 
 use super::consumer::GroupError;
-use super::migration;
+use super::memory::MemberRequest;
 use super::state::{GroupKind, GroupPartition};
 use super::streams::{
     StreamsGroupConfig, StreamsGroupDescription, StreamsHeartbeat, StreamsHeartbeatResult,
 };
+use super::{memory, migration};
 use crate::coordinators::engine::with_coordinator;
 use crate::shard::limits::{self, Limit};
 use crate::shard::{Shard, settings};
@@ -56,6 +57,14 @@ fn submit_heartbeat(
     if heartbeat.epoch == 0 {
         migration::ensure_streams_group(shard, context, id)?;
     }
+    let request = MemberRequest {
+        group: id,
+        member: &heartbeat.member_id,
+        epoch: heartbeat.epoch,
+        is_static: heartbeat.instance_id.is_some(),
+        bytes: heartbeat.bytes(),
+    };
+    memory::admit_member(shard, context, &request)?;
     let is_existing_member = heartbeat.epoch > 0;
     let (config, image) = (group_config(shard, id), shard.view.image());
     let (waiter, response) = context.await_streams();

@@ -50,6 +50,8 @@ pub(super) struct OpenGuard {
 #[derive(Debug, Default)]
 pub(super) struct OpenTransactions {
     all: OpenCounter,
+    /// The number of partitions in all transactions.
+    pub(super) partitions: OpenCounter,
     users: RefCell<BTreeMap<String, OpenCounter>>,
 }
 

@@ -87,12 +87,18 @@ pub(crate) async fn add(
 ) -> TransactionResponse {
     let name = check_id(id)?;
     with_coordinator(shard, id, move |owner_shard, context: Rc<TransactionPartition>| async move {
-        let named_partitions = to_named_partitions(partitions);
+        let named_partitions = to_named_partitions(&owner_shard, partitions);
         let timeout =
             if waits { context.machine.settings.add_partitions_backoff } else { Duration::ZERO };
         let deadline = owner_shard.world.now() + timeout;
         loop {
-            if let Some(limit) = context.exceeded_limit(&owner_shard, &name, params.producer) {
+            let exceeded = context.exceeded_limit(&owner_shard, &name, params.producer);
+            let is_large = context.has_too_many_partitions(
+                &owner_shard,
+                (&name, params.producer),
+                &named_partitions,
+            );
+            if let Some(limit) = exceeded.or(is_large.then_some(Limit::OpenTransactions)) {
                 limits::reached(&owner_shard, limit);
                 owner_shard.metrics.add(Count::TransactionsThrottled, 1);
                 return Err(ErrorCode::ThrottlingQuotaExceeded);
@@ -127,10 +133,10 @@ pub(crate) async fn verify(
     partitions: Vec<(String, i32)>,
 ) -> Result<Vec<bool>, ErrorCode> {
     let name = check_id(id)?;
-    with_coordinator(shard, id, move |_owner_shard, context: Rc<TransactionPartition>| async move {
-        let found = context
-            .machine
-            .inspect(&name, |it| it.verify(producer, &to_named_partitions(partitions)));
+    with_coordinator(shard, id, move |owner_shard, context: Rc<TransactionPartition>| async move {
+        let found = context.machine.inspect(&name, |it| {
+            it.verify(producer, &to_named_partitions(&owner_shard, partitions))
+        });
         found.unwrap_or(Err(ErrorCode::InvalidProducerIdMapping))
     })
     .await
@@ -140,8 +146,16 @@ fn check_id(id: &str) -> Result<String, ErrorCode> {
     if id.is_empty() { Err(ErrorCode::InvalidRequest) } else { Ok(id.to_owned()) }
 }
 
-fn to_named_partitions(partitions: Vec<(String, i32)>) -> Vec<NamedPartition> {
-    partitions.into_iter().map(|(topic, index)| (Rc::from(topic), index)).collect()
+/// The result shares the topic names of the metadata, so that a transaction stores no copies.
+fn to_named_partitions(shard: &Shard, partitions: Vec<(String, i32)>) -> Vec<NamedPartition> {
+    let image = shard.view.image();
+    let mut previous: Option<Rc<str>> = None;
+    let share = |(name, index): (String, i32)| {
+        let known = previous.take().filter(|it| **it == *name);
+        let known = known.or_else(|| Some(Rc::clone(&image.topic_by_name(&name)?.name)));
+        (Rc::clone(previous.insert(known.unwrap_or_else(|| Rc::from(name)))), index)
+    };
+    partitions.into_iter().map(share).collect()
 }
 
 /// Runs `operation` on the ID's state machine, allocating a producer ID if it needs one, and waits
@@ -230,8 +244,9 @@ pub(crate) struct TransactionDescription {
     pub(crate) timeout_ms: i32,
     /// When the open transaction started, in milliseconds since the Unix epoch, or -1.
     pub(crate) started_ms: i64,
-    /// The transaction's partitions. After it has ended, only those that have no marker yet.
-    pub(crate) partitions: Vec<(String, i32)>,
+    /// The transaction's partitions by topic name. After it has ended, only those that have no
+    /// marker yet.
+    pub(crate) topics: Vec<(String, Vec<i32>)>,
 }
 
 /// Describes one transactional ID.
@@ -251,13 +266,19 @@ pub(crate) async fn describe(
             } else {
                 &metadata.partitions
             };
-            let open = open.iter().map(|(topic, index)| (topic.as_ref().to_owned(), *index));
+            let mut topics: Vec<(String, Vec<i32>)> = Vec::new();
+            for (topic, index) in open {
+                match topics.last_mut().filter(|(name, _)| name == &**topic) {
+                    Some((_, indexes)) => indexes.push(*index),
+                    None => topics.push((topic.as_ref().to_owned(), vec![*index])),
+                }
+            }
             TransactionDescription {
                 state: metadata.state,
                 producer: ProducerIdAndEpoch { id: metadata.producer, epoch: metadata.epoch },
                 timeout_ms: metadata.timeout_ms,
                 started_ms: metadata.open_since_ms(),
-                partitions: open.collect(),
+                topics,
             }
         });
         let description = description.filter(|it| it.producer.id >= 0);

@@ -21,7 +21,7 @@ use super::markers;
 use super::open::{Counted, OpenCounter, OpenGuard};
 use super::settings::Settings;
 use super::transaction::{
-    Action, NeedsProducerId, ProducerIdAndEpoch, Transaction, TransactionMetadata,
+    Action, NamedPartition, NeedsProducerId, ProducerIdAndEpoch, Transaction, TransactionMetadata,
     TransactionResponse, TxnMarkers, WaiterId,
 };
 use crate::coordinators::engine::timers::Timer;
@@ -34,6 +34,10 @@ use crate::shard::metrics::Count;
 /// Interval for removing IDs that were requested but never written. Their client has given up or
 /// will retry.
 const UNWRITTEN_CLEANUP_INTERVAL: Duration = Duration::from_secs(60);
+
+/// A shard's transactions may have this many partitions on average at `open-transactions-max`. Each
+/// transaction may have as many, however large the others are.
+const PARTITIONS_PER_TRANSACTION: usize = 100;
 
 /// The action to perform once a write has been committed or has failed.
 pub(crate) enum Completion {
@@ -63,6 +67,8 @@ struct Entry {
     user: Option<OpenCounter>,
     open: Option<OpenGuard>,
     _slots: Counted,
+    /// The transaction's partitions, as part of the shard's total.
+    partitions: Option<Counted>,
 }
 
 /// How much an id counts against `transactional-ids-max`. A long one counts several times, so that
@@ -80,6 +86,7 @@ impl Entry {
             user: None,
             open: None,
             _slots: slots,
+            partitions: None,
         }
     }
 }
@@ -241,7 +248,7 @@ impl StateMachine for TransactionStateManager {
     fn close(&self) {
         // Dropping the senders fails the pending requests with `NotCoordinator`.
         self.waiting.borrow_mut().clear();
-        self.ids.borrow_mut().values_mut().for_each(|entry| entry.open = None);
+        self.ids.borrow_mut().values_mut().for_each(|it| (it.open, it.partitions) = (None, None));
         self.has_ended.notify_all();
     }
 }
@@ -317,6 +324,29 @@ impl TransactionPartition {
         shard.transactions.open.exceeded(entry.user.as_ref(), settings)
     }
 
+    /// Whether adding `added` to a transaction would exceed the limit on the partitions of all
+    /// transactions of the shard. A transaction that is alone never does, because waiting would not
+    /// help it. Nor does a producer that fails validation, so that it gets that error.
+    pub(crate) fn has_too_many_partitions(
+        &self,
+        shard: &Shard,
+        (id, producer): (&str, ProducerIdAndEpoch),
+        added: &[NamedPartition],
+    ) -> bool {
+        let max = self.machine.settings.open_max.saturating_mul(PARTITIONS_PER_TRANSACTION);
+        let all = shard.transactions.open.partitions.get();
+        let exceeds = |it: &Transaction| {
+            let known = &it.metadata().partitions;
+            let new = added.iter().filter(|partition| !known.contains(*partition)).count();
+            new > 0
+                && all + new > max
+                && known.len() + new > PARTITIONS_PER_TRANSACTION
+                && all > known.len()
+                && it.verify(producer, &[]).is_ok()
+        };
+        all + added.len() > max && self.machine.inspect(id, exceeds).unwrap_or(false)
+    }
+
     /// Runs `work` on the state machine of `id` and performs the resulting actions. Returns `None`
     /// if the ID does not exist.
     pub(crate) fn with<T>(
@@ -335,6 +365,8 @@ impl TransactionPartition {
             if is_open != entry.open.is_some() {
                 entry.open = is_open.then(|| shard.transactions.open.open(entry.user.as_ref()));
             }
+            let partitions = entry.transaction.metadata().partitions.len();
+            entry.partitions = is_open.then(|| shard.transactions.open.partitions.add(partitions));
             if entry.transaction.is_settled()
                 && let Some(settled) = entry.settled.take()
             {

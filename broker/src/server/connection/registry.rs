@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use inspect::clients::CLOSED_MAX;
 use metadata::image::ScramCredentials;
-use runtime::sync::Notify;
+use runtime::sync::{Notify, Semaphore};
 use runtime::{Closer, Map, Nanos, Stream};
 
 use super::counts::ConnectionCounts;
@@ -34,6 +34,9 @@ const TRICKLE_BYTES_PER_MS: u128 = 4;
 const PACE_BYTES_PER_US: usize = 1;
 /// Unauthenticated connections may use at most one in this many of a shard's connection slots.
 const UNAUTHENTICATED_DIVISOR: usize = 4;
+/// How many responses whose size depends on the broker's state a shard builds at a time for one IP
+/// address. Building one takes several steps, during which it holds its memory.
+const LISTINGS_PER_ADDRESS: u64 = 4;
 
 /// Chooses the unauthenticated connection to close. Among the 32 oldest, finds the IP address with
 /// the most connections and returns its oldest, so that a flood from one address does not evict
@@ -50,6 +53,10 @@ pub(crate) struct ConnectionRegistry {
     /// Ids and addresses of the connections that still have to authenticate, oldest first.
     unauthenticated: RefCell<BTreeMap<u64, IpAddr>>,
     next_id: Cell<u64>,
+    /// The semaphores of [`Self::listings_of`] that were used since the last sweep.
+    listings: RefCell<BTreeMap<(IpAddr, bool), Semaphore>>,
+    /// The sum of [`Entry::unsent_bytes`].
+    unsent_bytes: Cell<usize>,
     /// The SCRAM credentials that the sessions were last checked against.
     credentials: RefCell<Rc<ScramCredentials>>,
     /// Notified when the last connection closes.
@@ -71,6 +78,8 @@ struct Entry {
     unauthenticated_since: Cell<Option<Nanos>>,
     /// The connection's SASL session, if the listener requires SASL.
     sasl_session: OnceCell<Rc<SaslSession>>,
+    /// The memory of the large responses that have not been sent, without fetched records.
+    unsent_bytes: Cell<usize>,
 }
 
 /// A connection's entry in the registry, removed on drop.
@@ -88,6 +97,8 @@ impl ConnectionRegistry {
             entries: RefCell::new(Map::default()),
             unauthenticated: RefCell::default(),
             next_id: Cell::new(0),
+            listings: RefCell::default(),
+            unsent_bytes: Cell::new(0),
             credentials: RefCell::default(),
             empty: Notify::new(),
             counts,
@@ -130,6 +141,7 @@ impl ConnectionRegistry {
             frame: Cell::new(None),
             unauthenticated_since: Cell::new(is_unauthenticated.then(|| shard.world.now())),
             sasl_session: OnceCell::new(),
+            unsent_bytes: Cell::new(0),
         });
         if is_unauthenticated {
             self.track_unauthenticated(shard, id, ip);
@@ -160,6 +172,25 @@ impl ConnectionRegistry {
         if self.entries.borrow().is_empty() {
             self.empty.notify_all();
         }
+    }
+
+    /// Returns the semaphore of which each listing in progress for `ip` holds one unit.
+    /// Administrative requests have their own, because they can wait for disks and other brokers.
+    pub(crate) fn listings_of(&self, ip: IpAddr, is_administrative: bool) -> Semaphore {
+        let mut listings = self.listings.borrow_mut();
+        listings
+            .entry((ip, is_administrative))
+            .or_insert_with(|| Semaphore::new(LISTINGS_PER_ADDRESS))
+            .clone()
+    }
+
+    /// The memory of all connections' large responses that have not been sent, in bytes.
+    pub(crate) fn unsent_bytes(&self) -> usize {
+        self.unsent_bytes.get()
+    }
+
+    fn set_unsent_bytes(&self, entry: &Entry, bytes: usize) {
+        self.unsent_bytes.set(self.unsent_bytes.get() - entry.unsent_bytes.replace(bytes) + bytes);
     }
 
     /// Waits until all connections have closed.
@@ -197,6 +228,7 @@ impl ConnectionRegistry {
     /// Closes connections that have been idle too long or send a frame too slowly, and those whose
     /// SCRAM credential was changed or deleted.
     pub(crate) fn sweep(&self, shard: &Shard, now: Nanos) {
+        self.listings.borrow_mut().retain(|_, it| it.free() < LISTINGS_PER_ADDRESS);
         let limits = &shard.config.limits;
         let image = shard.view.image();
         let credentials = image.scram_credentials();
@@ -285,6 +317,33 @@ impl ConnectionHandle {
         self.entry.stats.on_sent(bytes);
     }
 
+    /// Counts a large response until it is sent. While those of the other connections exceed
+    /// `response-memory-bytes`, closes the one among them that has been inactive for longest.
+    #[cold]
+    pub(crate) fn add_unsent(&self, bytes: usize) {
+        let (shard, registry) = (&self.shard, &self.shard.network.connections);
+        registry.set_unsent_bytes(&self.entry, self.entry.unsent_bytes.get() + bytes);
+        let entries = registry.entries.borrow();
+        let max = shard.config.limits.response_memory_bytes;
+        while registry.unsent_bytes() - self.entry.unsent_bytes.get() > max {
+            let others =
+                entries.iter().filter(|(id, it)| **id != self.id && it.unsent_bytes.get() > 0);
+            let slowest = others.min_by_key(|(id, it)| (it.stats.last_activity.get(), **id));
+            let Some((_, slowest)) = slowest else { break };
+            limits::reached(shard, Limit::ResponseMemory);
+            registry.set_unsent_bytes(slowest, 0);
+            slowest.close("its unread responses took memory that other connections needed");
+        }
+    }
+
+    /// Records that the connection's unsent responses now have at most `bytes`.
+    #[inline]
+    pub(crate) fn limit_unsent(&self, bytes: usize) {
+        if self.entry.unsent_bytes.get() > bytes {
+            self.shard.network.connections.set_unsent_bytes(&self.entry, bytes);
+        }
+    }
+
     /// Records that a read or a write failed.
     #[cold]
     pub(crate) fn on_lost(&self, peer: SocketAddr, error: &std::io::Error) {
@@ -327,6 +386,7 @@ impl ConnectionHandle {
 impl Drop for ConnectionHandle {
     fn drop(&mut self) {
         let registry = &self.shard.network.connections;
+        self.limit_unsent(0);
         registry.leave(self.id, self.ip);
         if self.entry.stats.close(self.shard.world.now()) {
             let mut closed = registry.closed.borrow_mut();

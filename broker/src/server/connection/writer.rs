@@ -111,6 +111,7 @@ impl Connection {
             self.queued_bytes.set(self.queued_bytes.get() - sent.bytes);
             self.commits.set(self.commits.get() - usize::from(sent.is_commit));
         }
+        self.registration.limit_unsent(self.queued_bytes.get());
         self.registration.touch(now);
         self.changed.notify_all();
     }

@@ -43,11 +43,13 @@ pub(super) async fn handle(
         by_topic.entry(id.topic).or_default().push(id);
     }
     let mut responses = Vec::with_capacity(body.topics.len());
+    let mut results: BTreeMap<&str, Result<(), ErrorCode>> = BTreeMap::new();
     for topic in &body.topics {
         shard.world.yield_after(responses.len()).await;
         let topic_id = image.topic_id(topic.topic_name);
         let read = topic_id.and_then(|id| by_topic.get(&id)).map_or(&[][..], Vec::as_slice);
         let deleted = match topic_id {
+            _ if let Some(earlier) = results.get(topic.topic_name) => *earlier,
             _ if rejected.contains(topic.topic_name) => Err(ErrorCode::TopicAuthorizationFailed),
             None => Err(ErrorCode::UnknownTopicOrPartition),
             Some(_) if read.is_empty() => Ok(()),
@@ -58,6 +60,7 @@ pub(super) async fn handle(
                 Err(code) => Err(code),
             },
         };
+        results.insert(topic.topic_name, deleted);
         responses.push(DeletedShareTopic {
             topic_name: topic.topic_name,
             topic_id: topic_id.unwrap_or_default(),

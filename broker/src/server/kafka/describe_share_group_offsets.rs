@@ -14,6 +14,7 @@ use protocol::kafka::describe_share_group_offsets::{
     ShareOffsetsGroupResponse, ShareOffsetsPartition as Partition, ShareOffsetsTopic,
     ShareOffsetsTopicResponse,
 };
+use protocol::reader::Limits;
 use protocol::{BrokerId, ErrorCode, PartitionIndex, TopicId, TopicPartition};
 
 use super::{Request, RequestError, list_offsets};
@@ -40,9 +41,19 @@ pub(super) async fn handle(
     let body = request.decode::<DescribeShareGroupOffsetsRequest<'_>>()?;
     let image = request.shard.view.image();
     let mut groups = Vec::with_capacity(body.groups.len());
-    let mut seen = BTreeSet::new();
+    let (mut seen, mut partitions) = (BTreeSet::new(), 0);
     for group in body.groups.iter().filter(|group| seen.insert(group.group_id)) {
-        groups.push(describe(&request.shard, authorizer, &image, group).await);
+        let described = match partitions < Limits::REQUEST.partitions as usize {
+            true => describe(&request.shard, authorizer, &image, group).await,
+            // Clients repeat the request for the groups that have this error.
+            false => ShareOffsetsGroupResponse {
+                group_id: group.group_id,
+                error_code: ErrorCode::CoordinatorLoadInProgress,
+                ..ShareOffsetsGroupResponse::default()
+            },
+        };
+        partitions += described.topics.iter().map(|it| it.partitions.len()).sum::<usize>();
+        groups.push(described);
         request.shard.world.yield_if_needed().await;
     }
     if body.with_work {

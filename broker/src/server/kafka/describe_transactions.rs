@@ -6,6 +6,7 @@ use protocol::kafka::describe_transactions::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, TopicData, TransactionState,
 };
 
+use super::list_response::ListResponse;
 use super::{Request, RequestError, dedup_names};
 use crate::coordinators::transactions;
 use crate::partitions::response::EncodedResponse;
@@ -18,19 +19,14 @@ pub(super) async fn handle(
 ) -> Result<EncodedResponse, RequestError> {
     let body = request.decode::<DescribeTransactionsRequest<'_>>()?;
     let ids = dedup_names(&body.transactional_ids);
-    let mut found = Vec::with_capacity(ids.len());
-    for id in &ids {
-        request.shard.world.yield_if_needed().await;
-        found.push(
+    let mut response = ListResponse::new::<DescribeTransactionsResponse<'_>>(request, ids.len())?;
+    for id in ids {
+        let found =
             match authorizer.authorize(Operation::Describe, ResourceType::TransactionalId, id) {
                 true => transactions::describe(&request.shard, id).await,
                 false => Err(ErrorCode::TransactionalIdAuthorizationFailed),
-            },
-        );
-    }
-    let mut states = Vec::with_capacity(ids.len());
-    for (id, found) in ids.iter().zip(&found) {
-        let state = match found {
+            };
+        let state = match &found {
             Err(code) => TransactionState {
                 error_code: *code,
                 transactional_id: id,
@@ -41,14 +37,9 @@ pub(super) async fn handle(
             },
             Ok(one) => {
                 let mut topics = Vec::new();
-                // The partitions are ordered by topic name.
-                for (count, all) in one.partitions.chunk_by(|a, b| a.0 == b.0).enumerate() {
-                    let topic = all[0].0.as_str();
+                for (count, (topic, partitions)) in one.topics.iter().enumerate() {
                     if authorizer.is_allowed(Operation::Describe, ResourceType::Topic, topic) {
-                        topics.push(TopicData {
-                            topic,
-                            partitions: all.iter().map(|it| it.1).collect(),
-                        });
+                        topics.push(TopicData { topic, partitions: partitions.clone() });
                     }
                     request.shard.world.yield_after(count).await;
                 }
@@ -64,11 +55,7 @@ pub(super) async fn handle(
                 }
             }
         };
-        states.push(state);
-        request.shard.world.yield_after(states.len()).await;
+        response.push(&state).await?;
     }
-    request.encode_response(&DescribeTransactionsResponse {
-        transaction_states: states,
-        ..DescribeTransactionsResponse::default()
-    })
+    Ok(response.finish())
 }

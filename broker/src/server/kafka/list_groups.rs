@@ -37,17 +37,19 @@ pub(super) async fn handle(
             && matches_filter(&types, group.kind)
             && (may_describe_all || may_describe())
     };
-    let groups = all.iter().filter(passes).map(|group| ListedGroup {
-        group_id: &group.id,
-        protocol_type: &group.protocol_type,
-        group_state: group.state,
-        group_type: group.kind,
-    });
-    request.encode_response(&ListGroupsResponse {
-        error_code,
-        groups: groups.collect(),
-        ..ListGroupsResponse::default()
-    })
+    let mut groups = Vec::new();
+    for (count, group) in all.iter().enumerate() {
+        if passes(&group) {
+            groups.push(ListedGroup {
+                group_id: &group.id,
+                protocol_type: &group.protocol_type,
+                group_state: group.state,
+                group_type: group.kind,
+            });
+        }
+        request.shard.world.yield_after(count).await;
+    }
+    request.encode_response(&ListGroupsResponse { error_code, groups, ..Default::default() })
 }
 
 async fn lowercase(request: &Request, filter: &[&str]) -> BTreeSet<String> {

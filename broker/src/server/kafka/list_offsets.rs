@@ -105,8 +105,10 @@ pub(in crate::server) async fn respond<'a>(
         let repeated = repeated.entry(topic.name).or_default();
         for partition in &topic.partitions {
             shard.world.yield_after(queries.len()).await;
-            repeated.entry(partition.partition_index).and_modify(|it| *it = true).or_insert(false);
-            let id = scatter::find_in(known, partition.partition_index);
+            let entry = repeated.entry(partition.partition_index);
+            // A repeated partition gets an error, so it is not looked up again.
+            let is_repeated = *entry.and_modify(|it| *it = true).or_insert(false);
+            let id = scatter::find_in(known, partition.partition_index).filter(|_| !is_repeated);
             let spec = offset_spec(partition.timestamp, version);
             let (epoch, committed) = (partition.current_leader_epoch, body.isolation_level == 1);
             queries.push((id, OffsetQuery { epoch, spec, committed }));

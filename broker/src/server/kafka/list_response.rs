@@ -5,6 +5,9 @@ use protocol::wire::Wire;
 use super::{Request, RequestError, with_length};
 use crate::partitions::response::EncodedResponse;
 
+/// Maximum size of a response, which is also the default limit of librdkafka's clients.
+const BYTES_MAX: usize = 100_000_000;
+
 /// A response that consists of the throttle time and a list of groups or other resources. It is
 /// encoded one entry at a time, so that the shard can yield in between.
 pub(super) struct ListResponse<'a> {
@@ -34,7 +37,9 @@ impl<'a> ListResponse<'a> {
         entry.encode(&mut self.bytes, self.request.version)?;
         entry.each_error_code(&mut |code| self.request.count_outcome(code));
         let length = self.bytes.len();
-        i32::try_from(length).map_err(|_overflow| RequestError::TooLarge(length))?;
+        if length > BYTES_MAX {
+            return Err(RequestError::TooLarge(length));
+        }
         self.request.shard.world.yield_if_needed().await;
         Ok(())
     }

@@ -60,6 +60,7 @@ pub(super) async fn handle(
                 .await;
     }
 
+    let _turn = request.listing_turn().await;
     let shard = &request.shard;
     let image = shard.view.image();
     let describer =

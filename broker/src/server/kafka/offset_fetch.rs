@@ -13,6 +13,7 @@ use protocol::kafka::offset_fetch::{
 };
 use protocol::{ErrorCode, TopicId};
 
+use super::list_response::ListResponse;
 use super::{Request, RequestError};
 use crate::coordinators::groups::{self, FetchOffsets, FetchedOffset, FetchedOffsets};
 use crate::partitions::response::EncodedResponse;
@@ -108,6 +109,8 @@ async fn fetch_allowed(
     }
     let wants_all = fetch.topics.is_none();
     let mut found = groups::fetch(&request.shard, fetch).await?;
+    // A small request can have a large result, which is encoded in another step.
+    world.yield_if_needed().await;
     if wants_all && authorizer.is_enabled() {
         for (count, topic) in std::mem::take(&mut found).into_iter().enumerate() {
             if authorizer.is_allowed(Operation::Describe, ResourceType::Topic, &topic.0) {
@@ -146,16 +149,13 @@ async fn fetch_multiple_groups(
     authorizer: &Authorizer,
     body: &OffsetFetchRequest<'_>,
 ) -> Result<EncodedResponse, RequestError> {
-    let mut results = Vec::with_capacity(body.groups.len());
+    let mut response = ListResponse::new::<OffsetFetchResponse<'_>>(request, body.groups.len())?;
     let mut seen = BTreeSet::new();
     for group in &body.groups {
-        results.push(match seen.insert(group.group_id) {
+        let results = match seen.insert(group.group_id) {
             true => fetch_group(request, authorizer, group, body.require_stable).await,
             false => GroupOffsets::error(ErrorCode::InvalidRequest),
-        });
-        request.shard.world.yield_if_needed().await;
-    }
-    let groups = body.groups.iter().zip(&results).map(|(group, results)| {
+        };
         let known = results.topics.iter().map(|(name, id, partitions)| OffsetFetchResponseTopics {
             name,
             topic_id: *id,
@@ -169,15 +169,11 @@ async fn fetch_multiple_groups(
                 .map(|index| none(*index, ErrorCode::UnknownTopicId))
                 .collect(),
         });
-        OffsetFetchResponseGroup {
-            group_id: group.group_id,
-            topics: known.chain(unknown).collect(),
-            error_code: results.code,
-        }
-    });
-    let groups = request.shard.world.collect(groups).await;
-    request.yield_if_large().await;
-    request.encode_response(&OffsetFetchResponse { groups, ..OffsetFetchResponse::default() })
+        let topics = request.shard.world.collect(known.chain(unknown)).await;
+        let (group_id, error_code) = (group.group_id, results.code);
+        response.push(&OffsetFetchResponseGroup { group_id, topics, error_code }).await?;
+    }
+    Ok(response.finish())
 }
 
 async fn fetch_group(

@@ -10,6 +10,7 @@ use protocol::kafka::{Api, RequestHeader};
 use protocol::reader::{DecodeError, Reader};
 use protocol::wire::{Version, Wire};
 use runtime::Nanos;
+use runtime::sync::Permit;
 
 use super::with_length;
 use crate::partitions::read::cancellation::CancellationToken;
@@ -168,6 +169,14 @@ impl Request {
     /// The client's address in Kafka's format.
     pub(crate) fn client_host(&self) -> String {
         format!("/{}", self.caller.peer.ip())
+    }
+
+    /// Waits until the client's address may build another response whose size depends on the
+    /// broker's state. Hold the result until the response is encoded.
+    pub(super) async fn listing_turn(&self) -> Permit {
+        let is_administrative = !matches!(self.api, Api::Metadata | Api::OffsetFetch);
+        let connections = &self.shard.network.connections;
+        connections.listings_of(self.caller.peer.ip(), is_administrative).acquire(1).await
     }
 
     /// Starts a response: a four-byte length placeholder, then the response header.

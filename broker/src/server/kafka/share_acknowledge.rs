@@ -13,6 +13,7 @@ use protocol::kafka::share_fetch::{ShareLeader, ShareNodeEndpoint};
 use protocol::{ErrorCode, PartitionIndex, TopicId, TopicPartition};
 
 use super::{Request, RequestError};
+use crate::coordinators::groups;
 use crate::coordinators::shares::{
     self, AckOutcome, FINAL_SESSION_EPOCH, INITIAL_SESSION_EPOCH, PartitionAcks, SessionChanges,
     SessionRequest, SessionUpdate, ShareMemberKey,
@@ -172,7 +173,7 @@ pub(super) fn validate_member(
     if request.shard.view.image().feature(SHARE_VERSION).unwrap_or(0) < 1 {
         return Err(ErrorCode::UnsupportedVersion.into());
     }
-    let is_valid = |group: &&str| (1..=shares::GROUP_ID_BYTES_MAX).contains(&group.len());
+    let is_valid = |group: &&str| (1..=groups::ID_BYTES_MAX).contains(&group.len());
     let group = group.filter(is_valid).ok_or(ErrorCode::InvalidGroupId)?;
     if !authorizer.authorize(Operation::Read, ResourceType::Group, group) {
         return Err(ErrorCode::GroupAuthorizationFailed.into());

@@ -123,6 +123,8 @@ pub(super) fn limits(
         ("open-transactions-max", &mut limits.open_transactions_max, open),
         ("open-transactions-per-user-max", &mut limits.open_transactions_per_user_max, open / 2),
         ("groups-max", &mut limits.groups_max, eighth / 2 / GROUP_BYTES),
+        ("group-memory-bytes", &mut limits.group_memory_bytes, eighth / shards),
+        ("response-memory-bytes", &mut limits.response_memory_bytes, eighth / shards),
         ("connections-max", &mut limits.connections_max, connections),
         ("connections-per-ip-max", &mut limits.connections_per_ip_max, connections / 2),
         ("waiting-fetches-max", &mut limits.waiting_fetches_max, connections),

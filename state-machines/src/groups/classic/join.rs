@@ -12,6 +12,7 @@ use super::{
     Action, ClassicGroup, ClassicGroupState, Member, MemberIdentity, NEW_MEMBER_JOIN_TIMEOUT, Now,
     PendingWrite, WaiterId,
 };
+use crate::groups::size;
 
 /// A JoinGroup request, as input to the state machine.
 #[derive(Debug, Clone)]
@@ -31,6 +32,14 @@ pub struct JoinParams {
     pub require_known_member_id: bool,
     /// The client supports the `skip_assignment` response field (KIP-814).
     pub supports_skip_assignment: bool,
+}
+
+impl JoinParams {
+    /// An estimate of the member's settings and subscription, in bytes.
+    pub fn bytes(&self) -> usize {
+        let texts = size::texts([self.instance_id.as_deref(), Some(&self.client_id)]);
+        texts + size::protocols(&self.protocols)
+    }
 }
 
 /// The content of a JoinGroup response.

@@ -80,9 +80,9 @@ impl ClassicGroup {
         self.protocol.as_deref().filter(|_| self.state == ClassicGroupState::Stable)
     }
 
-    /// Returns the topics that any member subscribes to. Returns `None` if the group has members,
-    /// and the protocol type is not `consumer` or the subscriptions cannot be decoded.
-    pub fn subscribed_topics(&self) -> Option<BTreeSet<&str>> {
+    /// Returns the wanted topics that any member subscribes to. Returns `None` if the group has
+    /// members, and the protocol type is not `consumer` or the subscriptions cannot be decoded.
+    pub fn subscribed_topics(&self, is_wanted: impl Fn(&str) -> bool) -> Option<BTreeSet<&str>> {
         if self.state == ClassicGroupState::Empty {
             return Some(BTreeSet::new());
         }
@@ -94,6 +94,6 @@ impl ClassicGroup {
                 member.protocols.iter().find(|(name, _)| Some(name) == self.protocol.as_ref());
             known.map_or(&[][..], |(_, metadata)| metadata)
         });
-        super::super::subscription::all_topics(metadata)
+        super::super::subscription::all_topics(metadata, is_wanted)
     }
 }

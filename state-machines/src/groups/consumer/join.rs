@@ -12,6 +12,7 @@ use super::{
     Action, ConsumerGroup, ConsumerHeartbeatResult, GroupError, Now, Partitions, RegexMatches,
     Reply, TopicCatalog, WaiterId,
 };
+use crate::groups::size;
 
 /// A ConsumerGroupHeartbeat request, as input to the state machine. Fields that are `None` are
 /// unchanged.
@@ -37,6 +38,15 @@ pub struct ConsumerHeartbeat {
     /// The session timeout of this group, including any group-level override.
     pub session_timeout: Duration,
     pub heartbeat_interval: Duration,
+}
+
+impl ConsumerHeartbeat {
+    /// An estimate of the settings and subscription in this request, in bytes.
+    pub fn bytes(&self) -> usize {
+        let optional = [&self.instance_id, &self.rack_id, &self.topic_regex, &self.assignor];
+        let names = self.topic_names.as_deref().map_or(0, size::names);
+        size::texts(optional.map(Option::as_deref)) + self.client_id.len() + names
+    }
 }
 
 impl ConsumerHeartbeat {

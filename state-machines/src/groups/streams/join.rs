@@ -14,6 +14,7 @@ use super::{
     Action, GroupError, Now, Reply, Status, StatusCode, StreamsGroup, StreamsGroupConfig,
     StreamsHeartbeatResult, TopicCatalog, WaiterId,
 };
+use crate::groups::size;
 
 /// The heartbeat interval for a member that is waiting for an imminent change.
 const FAST_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
@@ -44,6 +45,16 @@ pub struct StreamsHeartbeat {
 }
 
 impl StreamsHeartbeat {
+    /// An estimate of the settings and the topology in this request, in bytes.
+    pub fn bytes(&self) -> usize {
+        let optional = [&self.instance_id, &self.rack_id, &self.process_id].map(Option::as_deref);
+        size::texts(optional)
+            + self.client_id.len()
+            + self.endpoint.as_ref().map_or(0, |(host, _)| host.len())
+            + self.tags.as_deref().map_or(0, size::tags)
+            + self.topology.as_ref().map_or(0, |it| it.bytes.len())
+    }
+
     const fn is_join(&self) -> bool {
         self.epoch == 0
     }

@@ -21,8 +21,11 @@ const BYTES_MAX: usize = 512 * 1024;
 const TASKS_MAX: i64 = 30_000;
 /// Maximum number of topics in all copartition groups. Each is looked up for every layout.
 const COPARTITIONED_MAX: usize = 30_000;
-/// Maximum sum, over all subtopologies, of the task count times the number of source topics.
-const SOURCE_PARTITIONS_MAX: i64 = 1_000_000;
+/// Maximum size of the source partitions of all tasks. A response can list each of them with its
+/// topic's name.
+const SOURCE_PARTITIONS_BYTES_MAX: i64 = 8 << 20;
+/// The size of a source partition besides its topic's name.
+const SOURCE_PARTITION_BYTES: usize = 32;
 
 /// The topology of a Kafka Streams application.
 #[derive(Debug, Clone)]
@@ -286,12 +289,14 @@ impl<'a> Counts<'a> {
                     "The application has more than {TASKS_MAX} tasks."
                 )));
             }
-            // Responses list each of these partitions.
-            read_all += i64::from(tasks) * topics.len() as i64;
-            if read_all > SOURCE_PARTITIONS_MAX {
-                return Err(partitioning_error(format!(
-                    "The application reads more than {SOURCE_PARTITIONS_MAX} partitions."
-                )));
+            let bytes = topics.iter().map(|(name, _)| SOURCE_PARTITION_BYTES + name.len());
+            read_all += i64::from(tasks) * bytes.sum::<usize>() as i64;
+            if read_all > SOURCE_PARTITIONS_BYTES_MAX {
+                return Err(partitioning_error(
+                    "The source partitions of the application's tasks exceed 8 MiB with their \
+                     topic names."
+                        .to_owned(),
+                ));
             }
             let has_state = !subtopology.state_changelog_topics.is_empty();
             // A source topic that is reused as a changelog does not have to be created.

@@ -1,0 +1,236 @@
+//! Limits the memory of groups: the members of one group, the offsets of one group, and the total
+//! of a shard (S18 and S19 in `docs/user/limits.md`).
+//!
+//! A group is measured whenever a request could enlarge it. Members that leave and offsets that are
+//! deleted reduce the shard's total at the group's next measurement, at the latest in a minute.
+
+use std::rc::Rc;
+
+use protocol::ErrorCode;
+
+use super::consumer::GroupError;
+use super::offset_requests::CommitOffsets;
+use super::offsets;
+use super::state::{Group, GroupKind, GroupPartition};
+use crate::shard::Shard;
+use crate::shard::limits::{self, Limit};
+
+/// The size of a member besides its ids, settings and subscription.
+const MEMBER_OVERHEAD_BYTES: usize = 150;
+/// A member has up to three records, and each key repeats the group id and the member id.
+const RECORDS_PER_MEMBER: usize = 3;
+/// A group may grow to this size even if its shard has reached `group-memory-bytes`, so that large
+/// groups cannot lock small ones out. `groups-max` bounds the memory of these.
+const GUARANTEED_BYTES: usize = 8 << 10;
+/// A heartbeat of a known member is measured only if it carries more bytes than this. Most carry
+/// just a client id, and a measurement visits every member of the group.
+const UNMEASURED_HEARTBEAT_BYTES: usize = 255;
+
+const MEMBERS_TOO_LARGE: GroupError = GroupError {
+    code: ErrorCode::GroupMaxSizeReached,
+    message: "The ids and subscriptions of the group's members would exceed group-members-bytes.",
+};
+const SHARD_IS_FULL: GroupError = GroupError {
+    code: ErrorCode::GroupMaxSizeReached,
+    message: "The groups of this coordinator have reached the limit group-memory-bytes.",
+};
+
+/// Whether one of this module's limits caused `error`. That has been logged and counted.
+pub(super) fn has_rejected(error: &GroupError) -> bool {
+    [MEMBERS_TOO_LARGE.message, SHARD_IS_FULL.message].contains(&error.message)
+}
+
+/// The last measurement of a group, in bytes.
+#[derive(Debug, Default)]
+pub(super) struct GroupSize {
+    members: usize,
+    /// Those that the leader of a classic group has sent.
+    assignments: usize,
+    /// The members, assignments and offsets, as included in the total of the group's partition.
+    total: usize,
+}
+
+const fn with_overhead(group: &str, member: &str, bytes: usize) -> usize {
+    MEMBER_OVERHEAD_BYTES + RECORDS_PER_MEMBER * (group.len() + member.len()) + bytes
+}
+
+/// Returns the size of all members of the group `id`, and that of the member `own` among them.
+fn measure_members(id: &str, kind: &GroupKind, own: &str) -> (usize, usize) {
+    let mut sizes = (0, 0);
+    let add = |(member, bytes)| {
+        let bytes = with_overhead(id, member, bytes);
+        sizes = (sizes.0 + bytes, if member == own { bytes } else { sizes.1 });
+    };
+    match kind {
+        GroupKind::Classic(group) => group.member_bytes().for_each(add),
+        GroupKind::Consumer(group) => group.member_bytes().for_each(add),
+        GroupKind::Share(group) => group.member_bytes().for_each(add),
+        GroupKind::Streams(group) => group.member_bytes().for_each(add),
+    }
+    sizes
+}
+
+/// The parts of a join or heartbeat that decide whether it is admitted.
+pub(super) struct MemberRequest<'a> {
+    pub(super) group: &'a str,
+    /// Empty if the member has no id yet.
+    pub(super) member: &'a str,
+    /// The member epoch of a heartbeat: 0 joins, and a negative one leaves. 0 for a classic join.
+    pub(super) epoch: i32,
+    /// Whether it has an instance id, and so may replace a member with another id.
+    pub(super) is_static: bool,
+    /// The size of its settings and subscription.
+    pub(super) bytes: usize,
+}
+
+/// Admits a member's request. A group that does not exist is left for the caller to report.
+///
+/// Known and static members may exceed the limits somewhat, because the error stops a consumer, and
+/// the subscription of a classic member grows in an ordinary rebalance.
+///
+/// # Errors
+/// The group's members or the shard's groups would exceed their limit.
+pub(super) fn admit_member(
+    shard: &Shard,
+    context: &GroupPartition,
+    request: &MemberRequest<'_>,
+) -> Result<(), GroupError> {
+    let &MemberRequest { group: id, member, epoch, is_static, bytes } = request;
+    if epoch < 0 || epoch > 0 && bytes <= UNMEASURED_HEARTBEAT_BYTES {
+        return Ok(());
+    }
+    let mut groups = context.machine.groups.borrow_mut();
+    let Some(group) = groups.get_mut(id) else { return Ok(()) };
+    let (all, own) = measure_members(id, &group.kind, member);
+    let growth = with_overhead(id, member, bytes).saturating_sub(own);
+    let (is_known, max) = (own > 0 || is_static, shard.config.limits.group_members_bytes);
+    let max = if is_known { max.saturating_add(max / 5) } else { max };
+    // A heartbeat omits unchanged settings, so it can add to a member without being larger than it.
+    let may_grow = growth > 0 || epoch > 0 && all > max.saturating_mul(2);
+    if may_grow && all + growth > max {
+        limits::reached(shard, Limit::GroupMembersBytes);
+        return Err(MEMBERS_TOO_LARGE);
+    }
+    group.size.members = all;
+    grow(shard, context, group, growth, is_known)?;
+    group.size.members += growth;
+    Ok(())
+}
+
+/// Admits the assignments, of `bytes` in total, that the leader of a classic group sends. Call
+/// [`measure_group`] once the request has its result, because the group may have rejected it.
+///
+/// # Errors
+/// The shard's groups would exceed their limit.
+pub(super) fn admit_assignments(
+    shard: &Shard,
+    context: &GroupPartition,
+    id: &str,
+    bytes: usize,
+) -> Result<(), GroupError> {
+    let mut groups = context.machine.groups.borrow_mut();
+    let Some(group) = groups.get_mut(id) else { return Ok(()) };
+    let growth = bytes.saturating_sub(group.size.assignments);
+    grow(shard, context, group, growth, true)
+}
+
+/// Admits a commit. The limits never reject one that only replaces offsets, without longer
+/// metadata.
+///
+/// # Errors
+/// The group's offsets or the shard's groups would exceed their limit. Or, with a retriable error,
+/// the group's open transactions hold too many offsets.
+pub(super) fn admit_offsets(
+    shard: &Shard,
+    context: &GroupPartition,
+    commit: &CommitOffsets,
+) -> Result<(), ErrorCode> {
+    let mut groups = context.machine.groups.borrow_mut();
+    let Some(group) = groups.get_mut(commit.group.as_str()) else { return Ok(()) };
+    let (mut bytes, mut growth) = (0, 0);
+    for topic in &commit.topics {
+        let stored = group.offsets.of_topic(&topic.topic);
+        growth += if stored.is_none() { offsets::topic_bytes(&topic.topic) } else { 0 };
+        for (index, _, _, metadata) in &topic.partitions {
+            let replaced = stored.and_then(|it| it.get(index));
+            let replaced = replaced.map_or(0, |it| offsets::offset_bytes(&it.metadata));
+            bytes += offsets::offset_bytes(metadata);
+            growth += offsets::offset_bytes(metadata).saturating_sub(replaced);
+        }
+    }
+    let (limits, committed) = (&shard.config.limits, group.offsets.committed_bytes());
+    if growth > 0 && committed + growth > limits.group_offsets_bytes {
+        limits::reached(shard, Limit::GroupOffsetsBytes);
+        return Err(ErrorCode::InvalidCommitOffsetSize);
+    }
+    // A transaction's offsets are stored beside the committed ones until it ends.
+    if commit.transaction.is_some() && group.offsets.pending_bytes() > 0 {
+        let pending = group.offsets.pending_bytes() + bytes;
+        let is_unusual = pending > GUARANTEED_BYTES + 2 * committed;
+        if is_unusual && pending > limits.group_offsets_bytes {
+            limits::reached(shard, Limit::GroupOffsetsBytes);
+            return Err(ErrorCode::CoordinatorNotAvailable);
+        }
+        if is_unusual && shard.groups.bytes() > limits.group_memory_bytes {
+            limits::reached(shard, Limit::GroupMemory);
+            return Err(ErrorCode::CoordinatorNotAvailable);
+        }
+    }
+    grow(shard, context, group, growth, false).map_err(|_full| ErrorCode::InvalidCommitOffsetSize)
+}
+
+/// Adds `growth` to the group's share of its partition's total, if the shard has space. The shard's
+/// limit is doubled for a request that `is_privileged`.
+fn grow(
+    shard: &Shard,
+    context: &GroupPartition,
+    group: &mut Group,
+    growth: usize,
+    is_privileged: bool,
+) -> Result<(), GroupError> {
+    set_total(context, group, 0);
+    let max = shard.config.limits.group_memory_bytes;
+    let max = if is_privileged { max.saturating_mul(2) } else { max };
+    if growth > 0
+        && group.size.total + growth > GUARANTEED_BYTES
+        && shard.groups.bytes() + growth > max
+    {
+        limits::reached(shard, Limit::GroupMemory);
+        return Err(SHARD_IS_FULL);
+    }
+    set_total(context, group, growth);
+    Ok(())
+}
+
+/// Replaces the group's share of its partition's total with its present size plus `growth`.
+fn set_total(context: &GroupPartition, group: &mut Group, growth: usize) {
+    let offsets = group.offsets.committed_bytes() + group.offsets.pending_bytes();
+    let total = group.size.members + group.size.assignments + offsets + growth;
+    let bytes = &context.machine.bytes;
+    bytes.set(bytes.get().saturating_sub(group.size.total) + total);
+    group.size.total = total;
+}
+
+/// Measures a group again.
+pub(super) fn measure_group(context: &GroupPartition, id: &str) {
+    let mut groups = context.machine.groups.borrow_mut();
+    let Some(group) = groups.get_mut(id) else { return };
+    group.size.members = measure_members(id, &group.kind, "").0;
+    group.size.assignments = match &group.kind {
+        GroupKind::Classic(classic) => classic.assignment_bytes(),
+        GroupKind::Consumer(_) | GroupKind::Share(_) | GroupKind::Streams(_) => 0,
+    };
+    set_total(context, group, 0);
+}
+
+/// Measures all groups of a partition again.
+pub(super) async fn measure(shard: &Shard, context: &GroupPartition) {
+    let groups = &context.machine.groups;
+    let ids: Vec<Rc<str>> = groups.borrow().keys().cloned().collect();
+    for id in ids {
+        measure_group(context, &id);
+        shard.world.yield_if_needed().await;
+    }
+    // This also drops the shares of deleted groups.
+    context.machine.bytes.set(groups.borrow().values().map(|it| it.size.total).sum());
+}
