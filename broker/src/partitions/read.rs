@@ -359,7 +359,8 @@ fn wakeups<'a>(
             Tier::Local | Tier::Remote => Awaited::Records(fetch.partition, seen, fetch.committed),
         }
     });
-    // A request may repeat a partition, and an append wakes all its waiters without yielding.
+    // Wait only once for a partition that the request repeats, because an append wakes all waiters
+    // without yielding.
     let mut awaited: Vec<Awaited> = awaited.collect();
     awaited.sort_unstable();
     awaited.dedup();

@@ -407,6 +407,11 @@ impl ShareGroup {
         self.initialized_topics.contains_key(&topic)
     }
 
+    /// The number of [`Self::partitions`].
+    pub fn partition_count(&self) -> usize {
+        self.initialized_topics.values().map(|(_, count)| *count as usize).sum()
+    }
+
     /// Returns all partitions of the topics that the group has consumed.
     pub fn partitions(&self) -> Vec<TopicPartition> {
         self.initialized_topics

@@ -34,7 +34,7 @@ fn start(partitions: i32, limits: &str) -> (Server, Client) {
     let mut client = server.connect();
     assert_eq!(client.create("t", partitions, &[]), OK);
     find(&mut client, "g");
-    until("the groups are loaded", || fetch(&mut client, 7, "g", TopicId::ZERO, 0).0 == OK);
+    until("the groups are loaded", || fetch(&mut client, 1, "g", TopicId::ZERO, 0).0 == OK);
     (server, client)
 }
 
@@ -134,6 +134,26 @@ fn s19_the_offsets_of_a_group_and_of_a_shard_have_a_limited_size() {
 }
 
 #[test]
+fn s18_the_partitions_of_share_groups_count_against_the_memory() {
+    if is_apache_kafka() {
+        return;
+    }
+    // A group counts 12,800 bytes for the partitions.
+    let (_server, mut client) = start(100, "group-memory-bytes = 30000");
+    let joined = ["a", "b", "c", "a"].map(|group_id| {
+        let request = ShareGroupHeartbeatRequest {
+            group_id,
+            member_id: "m",
+            subscribed_topic_names: Some(vec!["t"]),
+            ..Default::default()
+        };
+        let response = client.call(Api::ShareGroupHeartbeat, 1, &request);
+        response.read::<ShareGroupHeartbeatResponse<'_>>().error_code
+    });
+    assert_eq!(joined, [OK, OK, FULL, OK]);
+}
+
+#[test]
 fn a_group_with_thousands_of_offsets_is_deleted_completely() {
     if is_apache_kafka() {
         return;
@@ -143,7 +163,7 @@ fn a_group_with_thousands_of_offsets_is_deleted_completely() {
     assert_eq!(delete(&mut client, "g"), OK);
     server.kill_and_restart();
     let mut client = server.connect();
-    retry_while_loading(|| (fetch(&mut client, 7, "g", TopicId::ZERO, 0).0, ()));
+    retry_while_loading(|| (fetch(&mut client, 1, "g", TopicId::ZERO, 0).0, ()));
     assert_eq!(delete(&mut client, "g"), ErrorCode::GroupIdNotFound);
 }
 

@@ -22,6 +22,8 @@ const RECORDS_PER_MEMBER: usize = 3;
 /// A group may grow to this size even if its shard has reached `group-memory-bytes`, so that large
 /// groups cannot lock small ones out. `groups-max` bounds the memory of these.
 const GUARANTEED_BYTES: usize = 8 << 10;
+/// The memory of the stored state and the lag of one partition of a share group.
+const SHARE_PARTITION_BYTES: usize = 128;
 /// A heartbeat of a known member is measured only if it carries more bytes than this. Most carry
 /// just a client id, and a measurement visits every member of the group.
 const UNMEASURED_HEARTBEAT_BYTES: usize = 255;
@@ -35,7 +37,7 @@ const SHARD_IS_FULL: GroupError = GroupError {
     message: "The groups of this coordinator have reached the limit group-memory-bytes.",
 };
 
-/// Whether one of this module's limits caused `error`. That has been logged and counted.
+/// Whether one of this module's limits caused `error`. If so, it is already logged and counted.
 pub(super) fn has_rejected(error: &GroupError) -> bool {
     [MEMBERS_TOO_LARGE.message, SHARD_IS_FULL.message].contains(&error.message)
 }
@@ -44,7 +46,8 @@ pub(super) fn has_rejected(error: &GroupError) -> bool {
 #[derive(Debug, Default)]
 pub(super) struct GroupSize {
     members: usize,
-    /// Those that the leader of a classic group has sent.
+    /// The assignments that the leader of a classic group has sent, or the partitions that a share
+    /// group has subscribed to.
     assignments: usize,
     /// The members, assignments and offsets, as included in the total of the group's partition.
     total: usize,
@@ -105,7 +108,8 @@ pub(super) fn admit_member(
     let growth = with_overhead(id, member, bytes).saturating_sub(own);
     let (is_known, max) = (own > 0 || is_static, shard.config.limits.group_members_bytes);
     let max = if is_known { max.saturating_add(max / 5) } else { max };
-    // A heartbeat omits unchanged settings, so it can add to a member without being larger than it.
+    // A heartbeat lists only the settings that have changed, so `growth` can be 0 although the
+    // member grows. Reject such heartbeats too once the group has twice the limit.
     let may_grow = growth > 0 || epoch > 0 && all > max.saturating_mul(2);
     if may_grow && all + growth > max {
         limits::reached(shard, Limit::GroupMembersBytes);
@@ -132,6 +136,27 @@ pub(super) fn admit_assignments(
     let Some(group) = groups.get_mut(id) else { return Ok(()) };
     let growth = bytes.saturating_sub(group.size.assignments);
     grow(shard, context, group, growth, true)
+}
+
+/// Admits a subscription of a share group to the topics `names`. The group keeps their partitions
+/// until it is deleted. Call [`measure_group`] once the group has handled the request.
+///
+/// # Errors
+/// The shard's groups would exceed their limit.
+pub(super) fn admit_share_topics(
+    shard: &Shard,
+    context: &GroupPartition,
+    id: &str,
+    names: &[Rc<str>],
+) -> Result<(), GroupError> {
+    let mut groups = context.machine.groups.borrow_mut();
+    let Some(group) = groups.get_mut(id) else { return Ok(()) };
+    let GroupKind::Share(share) = &group.kind else { return Ok(()) };
+    let image = shard.view.image();
+    let topics = names.iter().filter_map(|name| image.topic_by_name(name));
+    let added = topics.filter(|topic| !share.has_topic(topic.id));
+    let partitions: usize = added.map(|topic| topic.partitions.len()).sum();
+    grow(shard, context, group, partitions * SHARE_PARTITION_BYTES, false)
 }
 
 /// Admits a commit. The limits never reject one that only replaces offsets, without longer
@@ -179,18 +204,18 @@ pub(super) fn admit_offsets(
     grow(shard, context, group, growth, false).map_err(|_full| ErrorCode::InvalidCommitOffsetSize)
 }
 
-/// Adds `growth` to the group's share of its partition's total, if the shard has space. The shard's
-/// limit is doubled for a request that `is_privileged`.
+/// Counts `growth` more bytes for the group, unless that exceeds `group-memory-bytes`. The limit
+/// is doubled if `is_existing_member`.
 fn grow(
     shard: &Shard,
     context: &GroupPartition,
     group: &mut Group,
     growth: usize,
-    is_privileged: bool,
+    is_existing_member: bool,
 ) -> Result<(), GroupError> {
     set_total(context, group, 0);
     let max = shard.config.limits.group_memory_bytes;
-    let max = if is_privileged { max.saturating_mul(2) } else { max };
+    let max = if is_existing_member { max.saturating_mul(2) } else { max };
     if growth > 0
         && group.size.total + growth > GUARANTEED_BYTES
         && shard.groups.bytes() + growth > max
@@ -202,7 +227,7 @@ fn grow(
     Ok(())
 }
 
-/// Replaces the group's share of its partition's total with its present size plus `growth`.
+/// Sets the size with which the group counts in its partition to its present size plus `growth`.
 fn set_total(context: &GroupPartition, group: &mut Group, growth: usize) {
     let offsets = group.offsets.committed_bytes() + group.offsets.pending_bytes();
     let total = group.size.members + group.size.assignments + offsets + growth;
@@ -218,7 +243,8 @@ pub(super) fn measure_group(context: &GroupPartition, id: &str) {
     group.size.members = measure_members(id, &group.kind, "").0;
     group.size.assignments = match &group.kind {
         GroupKind::Classic(classic) => classic.assignment_bytes(),
-        GroupKind::Consumer(_) | GroupKind::Share(_) | GroupKind::Streams(_) => 0,
+        GroupKind::Share(share) => share.partition_count() * SHARE_PARTITION_BYTES,
+        GroupKind::Consumer(_) | GroupKind::Streams(_) => 0,
     };
     set_total(context, group, 0);
 }
@@ -231,6 +257,6 @@ pub(super) async fn measure(shard: &Shard, context: &GroupPartition) {
         measure_group(context, &id);
         shard.world.yield_if_needed().await;
     }
-    // This also drops the shares of deleted groups.
+    // Summing again also removes the sizes of deleted groups.
     context.machine.bytes.set(groups.borrow().values().map(|it| it.size.total).sum());
 }

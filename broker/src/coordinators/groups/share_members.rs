@@ -130,11 +130,17 @@ fn submit_heartbeat(
         bytes: heartbeat.bytes(),
     };
     memory::admit_member(shard, context, &request)?;
+    let names = heartbeat.topic_names.as_deref().filter(|_| heartbeat.epoch >= 0);
+    let subscribes = names.is_some();
+    names.map_or(Ok(()), |names| memory::admit_share_topics(shard, context, &group, names))?;
     let (waiter, response) = context.await_heartbeat();
     let submitted = context.with_share(shard, &group, |share, now, out| {
         share.heartbeat(now, waiter, heartbeat, image.as_ref(), out);
     });
     submitted.map_err(|code| GroupError { code, message: "There is no such share group." })?;
+    if subscribes {
+        memory::measure_group(context, &group);
+    }
     Ok(response)
 }
 

@@ -488,11 +488,13 @@ async fn acquire_from_partition(
             seen.is_too_large = !params.at_least_one;
             break;
         }
-        // Authorize after the read, so that no record was written after a permission was revoked.
+        // Authorize after the read, so that the client gets no record that was written after its
+        // permission was revoked.
         if !params.may_read(shard, partition.id) {
             return Err(ErrorCode::TopicAuthorizationFailed);
         }
-        // Clients expect a group's error for the whole request, which their next request gets.
+        // Without permission on the group, return no records. Clients do not expect that error for
+        // a partition, and their next request fails with it as a whole.
         if !share.readers.borrow().has(&request.member) || !params.may_use_group(shard) {
             return Ok(FetchedSharePartition::session_ended());
         }

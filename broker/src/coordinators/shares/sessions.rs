@@ -105,8 +105,8 @@ struct Session {
 }
 
 impl Session {
-    /// Adds and removes partitions. Returns whether that exceeded a limit. No partition is new to
-    /// the session once it remembers `capacity` of them.
+    /// Adds and removes partitions. Returns whether that exceeded a limit. Once the session
+    /// remembers `capacity` partitions, it ignores any that it does not already know.
     fn apply(&mut self, changes: SessionChanges, capacity: usize) -> bool {
         let SessionChanges { added, unresolved, forgotten, .. } = changes;
         let mut is_incomplete = false;

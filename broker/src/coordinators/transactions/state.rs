@@ -35,8 +35,8 @@ use crate::shard::metrics::Count;
 /// will retry.
 const UNWRITTEN_CLEANUP_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A shard's transactions may have this many partitions on average at `open-transactions-max`. Each
-/// transaction may have as many, however large the others are.
+/// The open transactions of a shard may have this many times `open-transactions-max` partitions in
+/// total. A transaction with at most this many partitions is exempt from that limit.
 const PARTITIONS_PER_TRANSACTION: usize = 100;
 
 /// The action to perform once a write has been committed or has failed.

@@ -194,7 +194,7 @@ async fn read_local(
     for fetch in fetches {
         let result = read_partition(shard, fetch, budget, signal).await;
         budget.spend(&result);
-        // Finding the aborted transactions of a read can take a scan of many others.
+        // A `read_committed` read may scan a long list of aborted transactions, so yield after it.
         let may_be_slow = fetch.committed && fetch.offset < result.last_stable_offset;
         results.push(result);
         if may_be_slow && results.len() < fetches.len() {
