@@ -154,7 +154,7 @@ fn s18_the_partitions_of_share_groups_count_against_the_memory() {
 }
 
 #[test]
-fn a_group_with_thousands_of_offsets_is_deleted_completely() {
+fn deleting_a_group_deletes_thousands_of_offsets() {
     if is_apache_kafka() {
         return;
     }
@@ -163,8 +163,13 @@ fn a_group_with_thousands_of_offsets_is_deleted_completely() {
     assert_eq!(delete(&mut client, "g"), OK);
     server.kill_and_restart();
     let mut client = server.connect();
-    retry_while_loading(|| (fetch(&mut client, 1, "g", TopicId::ZERO, 0).0, ()));
-    assert_eq!(delete(&mut client, "g"), ErrorCode::GroupIdNotFound);
+    let request = OffsetFetchRequest { group_id: "g", topics: None, ..Default::default() };
+    let topics = retry_while_loading(|| {
+        let response = client.call(Api::OffsetFetch, 7, &request);
+        let body = response.read::<OffsetFetchResponse<'_>>();
+        (body.error_code, body.topics.len())
+    });
+    assert_eq!(topics, 0);
 }
 
 #[test]
