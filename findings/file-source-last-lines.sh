@@ -1,5 +1,5 @@
 #!/bin/bash
-# Kafka Connect's file source holds back the last lines of a file until the file grows.
+# Kafka Connect's file source does not deliver the last lines of a file until the file grows.
 #
 # Versions: connect-file 4.3.1.
 # Expected: FileStreamSource delivers every complete line of its file.

@@ -127,7 +127,7 @@ fn configure(port: u16, file: &Path, worker: &mut Process) -> io::Result<()> {
         "tasks.max": "1",
         "file": file,
         "topic": TOPIC,
-        // After a full batch, the connector holds back the lines that it has already read until the
+        // After a full batch, the connector delays the lines that it has already read until the
         // file grows again (findings/file-source-last-lines.sh). No batch reaches this size.
         "batch.size": "100000000",
         "exactly.once.support": "required",
