@@ -33,7 +33,8 @@ pub enum PatternError {
     TooManyClasses,
 }
 
-/// Parses `pattern`, which can take about a second. The result may match bytes that are not UTF-8.
+/// Parses a regular expression. This can take about a second, so do not call it on a shard. The
+/// parsed expression may match bytes that are not UTF-8.
 ///
 /// # Errors
 /// The syntax is invalid, or the pattern exceeds a limit.

@@ -23,7 +23,7 @@ pub(super) fn tags(tags: &[(String, String)]) -> usize {
 
 pub(super) fn protocols(protocols: &[Protocol]) -> usize {
     let bytes = |(name, metadata): &Protocol| {
-        // A consumer's metadata starts with a version and the number of its topics.
+        // A ConsumerProtocolSubscription starts with an int16 version and an int32 topic count.
         let count = metadata.get(2..).and_then(<[u8]>::first_chunk);
         let count = count.map_or(0, |it| u32::from_be_bytes(*it) as usize);
         // Each name takes at least two bytes, so a larger number belongs to another format.

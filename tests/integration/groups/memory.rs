@@ -26,7 +26,7 @@ const OK: ErrorCode = ErrorCode::None;
 const FULL: ErrorCode = ErrorCode::GroupMaxSizeReached;
 const TOO_LARGE: ErrorCode = ErrorCode::InvalidCommitOffsetSize;
 
-/// Starts a broker with one shard, a topic `t` and a group coordinator that has loaded.
+/// Starts a broker with one shard, creates the topic `t`, and waits until it serves groups.
 fn start(partitions: i32, limits: &str) -> (Server, Client) {
     let defaults = "\"offsets.topic.num.partitions\" = 1\n\"group.initial.rebalance.delay.ms\" = 0";
     let settings = format!("[defaults]\n{defaults}\n[limits]\n{limits}\n");

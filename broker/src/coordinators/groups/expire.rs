@@ -76,7 +76,8 @@ async fn delete_expired_offsets(context: &GroupPartition, shard: &Shard) {
 
 /// Returns the partitions whose committed offsets have expired (KIP-211).
 fn expired_offsets(group: &Group, now_ms: i64, retention_ms: i64) -> Vec<NamedPartition> {
-    // A commit is not visible until it is written, and a tombstone behind it would erase it.
+    // An offset whose new commit is still being written looks expired here. Its tombstone would
+    // follow that commit in the log, and erase it.
     if group.commits_in_flight > 0 {
         return Vec::new();
     }
@@ -276,7 +277,7 @@ pub(super) fn forget_where(
 
 /// Even with the longest group id, a batch of this many tombstones fits into a replication frame.
 const TOMBSTONES_PER_WRITE: usize = 256;
-/// The number of a group's offsets that its deletion or their expiry removes without waiting.
+/// DeleteGroups and offset expiry remove this many offsets, then wait for that write to complete.
 pub(super) const OFFSETS_PER_STEP: usize = 4_096;
 
 fn forget_in_each_group(

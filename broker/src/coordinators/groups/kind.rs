@@ -79,7 +79,7 @@ impl GroupKind {
     ) -> Option<BTreeSet<&str>> {
         match self {
             Self::Classic(group) => {
-                // The members may list half a million names, which a tree looks up too slowly.
+                // Subscriptions can hold half a million names, too many for `BTreeSet` lookups.
                 #[expect(clippy::disallowed_types, reason = "its order is never used")]
                 let wanted: std::collections::HashSet<&str> = wanted.collect();
                 group.subscribed_topics(|name| wanted.contains(name))

@@ -188,7 +188,7 @@ pub(super) fn admit_offsets(
         limits::reached(shard, Limit::GroupOffsetsBytes);
         return Err(ErrorCode::InvalidCommitOffsetSize);
     }
-    // A transaction's offsets are stored beside the committed ones until it ends.
+    // Until a transaction ends, its offsets take memory in addition to those that they replace.
     if commit.transaction.is_some() && group.offsets.pending_bytes() > 0 {
         let pending = group.offsets.pending_bytes() + bytes;
         let is_unusual = pending > GUARANTEED_BYTES + 2 * committed;

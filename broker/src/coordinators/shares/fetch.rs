@@ -76,7 +76,7 @@ impl ShareFetchParams {
         })
     }
 
-    /// Like [`Self::may_read`], for the permission on the group.
+    /// Whether the client still has Read on the share group, which can change while it waits.
     fn may_use_group(&self, shard: &Shard) -> bool {
         self.subject.as_ref().is_none_or(|subject| {
             let (image, group) = (shard.view.image(), &self.member.group);

@@ -19,7 +19,7 @@ pub(crate) const FINAL_SESSION_EPOCH: i32 = -1;
 const UNRESOLVED_MAX: usize = 1_000;
 /// Maximum number of partitions that a session remembers after they have left it.
 const FORGOTTEN_MAX: usize = 10_000;
-/// Every session may remember this many partitions. Further ones count against the memory limit of
+/// Every session may store this many partitions. Further ones count against the memory limit of
 /// all sessions, so that large sessions cannot lock small ones out.
 const GUARANTEED_PARTITIONS: usize = 100;
 /// The memory of a partition in a session.
@@ -106,7 +106,7 @@ struct Session {
 
 impl Session {
     /// Adds and removes partitions. Returns whether that exceeded a limit. Once the session
-    /// remembers `capacity` partitions, it ignores any that it does not already know.
+    /// stores `capacity` partitions, it ignores any that it does not already know.
     fn apply(&mut self, changes: SessionChanges, capacity: usize) -> bool {
         let SessionChanges { added, unresolved, forgotten, .. } = changes;
         let mut is_incomplete = false;
@@ -138,7 +138,7 @@ impl Session {
 #[derive(Debug)]
 pub(crate) struct Sessions {
     sessions: BTreeMap<ShareMemberKey, Session>,
-    /// How many partitions all sessions together may remember beyond [`GUARANTEED_PARTITIONS`].
+    /// How many partitions all sessions together may store beyond [`GUARANTEED_PARTITIONS`].
     partitions_max: usize,
 }
 
@@ -148,7 +148,8 @@ impl Sessions {
         Self { sessions: BTreeMap::new(), partitions_max: memory_bytes / PARTITION_BYTES }
     }
 
-    /// How many partitions the member's session may remember beside the other sessions.
+    /// The maximum number of current and former partitions that the member's session may store,
+    /// given the memory that the other sessions use.
     fn capacity(&self, member: &ShareMemberKey) -> usize {
         let counted = |it: &Session| it.touched.len().saturating_sub(GUARANTEED_PARTITIONS);
         let all: usize = self.sessions.values().map(counted).sum();

@@ -396,7 +396,7 @@ impl ShareCoordinatorPartition {
         }
     }
 
-    /// Deletes the states of the topics for which `is_deleted` is true.
+    /// Deletes every share group's stored state for the topics for which `is_deleted` is true.
     pub(crate) fn delete_where(&self, shard: &Shard, is_deleted: impl Fn(TopicId) -> bool) {
         let states = self.machine.states.borrow();
         let gone: Vec<SharePartitionKey> =

@@ -31,7 +31,7 @@ const ABORTED_MAX: usize = 100_000;
 #[derive(Debug, Clone, Copy)]
 struct ResponseBudget {
     bytes: usize,
-    /// The number of aborted transactions.
+    /// How many more aborted transactions the response may list.
     aborted: usize,
     /// Whether the next batch is returned regardless of its size (KIP-74).
     is_first: bool,

@@ -33,7 +33,8 @@ const MAX_FAILED_LOOKUPS: usize = 16;
 /// The time for the records of one batch if the budget has less left. A small compressed batch can
 /// have millions of records that are slow to decode or match.
 const BATCH_TIME: Duration = Duration::from_secs(1);
-/// An export or a copy holds several times a record's size.
+/// Maximum size of a record that the console exports or copies, which takes several times that
+/// much memory.
 const MAX_WHOLE_BYTES: usize = 64 << 20;
 /// The headers of a record that are searched, exported or copied.
 pub(crate) const MAX_HEADERS: usize = 10_000;
