@@ -87,6 +87,8 @@ bugs! {
     ReplacedLeaderRejectsEpoch,
     /// A leader accepts a returning follower whose log it cannot compare after DeleteRecords.
     TrimmedEpochsTrusted,
+    /// Offset expiry deletes an offset while its new commit is being written.
+    ExpiryErasesCommit,
     /// Every produced batch is copied once more. Only `ci/instructions` detects this.
     ExtraRecordCopy,
 }

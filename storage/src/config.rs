@@ -53,7 +53,7 @@ pub struct StoreConfig {
     pub tuning: Tuning,
 }
 
-/// Internal sizes and intervals of the storage engine. The defaults come from benchmarks.
+/// Internal sizes and intervals of the engine and the broker. The defaults come from benchmarks.
 #[derive(Debug, Clone, Copy)]
 pub struct Tuning {
     /// Size of a journal file in bytes; a power of two. Fixed when the journal is created.
@@ -84,6 +84,10 @@ pub struct Tuning {
     /// The most record bytes that a shard validates or searches without yielding; see
     /// [`INLINE_COST_MAX`]. A more expensive batch is processed on another thread.
     pub inline_cost_max: usize,
+    /// DeleteGroups and offset expiry remove this many offsets, then wait for that write.
+    pub offsets_per_step: usize,
+    /// The number of partitions whose leaders a large election changes without yielding.
+    pub leader_changes_per_step: usize,
 }
 
 impl Default for Tuning {
@@ -101,6 +105,8 @@ impl Default for Tuning {
             read_ahead_bytes: 128 << 10,
             cache_reserve_bytes: 8 << 20,
             inline_cost_max: INLINE_COST_MAX,
+            offsets_per_step: 4_096,
+            leader_changes_per_step: 1_000,
         }
     }
 }

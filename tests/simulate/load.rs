@@ -2,11 +2,13 @@
 
 mod consumer;
 mod groups;
+mod limits;
 mod producer;
 mod stale_consumer;
 mod transactions;
 
 use std::cell::{Cell, RefCell, RefMut};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -22,6 +24,7 @@ use crate::machines::{KAFKA, NATIVE, bootstrap};
 use crate::mix::Mix;
 
 pub(crate) use groups::SHARE_GROUP;
+pub(crate) use limits::{LIMIT_MARKS, create_limits_topic, low_limits, verify_memory_is_freed};
 pub(crate) use producer::Writer;
 
 const PAUSE: Duration = Duration::from_millis(100);
@@ -32,7 +35,7 @@ pub(crate) enum Role {
     /// Producers without transactions.
     Producers,
     Consumers,
-    /// Transactional producers, and the client that commits offsets.
+    /// Transactional producers, and the clients that commit offsets.
     Coordinated,
     ShareGroup,
 }
@@ -55,6 +58,8 @@ struct Shared {
     gates: RefCell<[Option<Gate>; Role::ALL.len()]>,
     /// The last number that was given to a client or a committed offset.
     last_number: Cell<u64>,
+    /// Those of [`LIMIT_MARKS`] that have occurred.
+    reached: RefCell<BTreeSet<&'static str>>,
 }
 
 /// What one client needs to run.
@@ -86,6 +91,7 @@ impl Load {
             seeded: RefCell::new(SeededRng::new(seed)),
             gates: RefCell::default(),
             last_number: Cell::new(0),
+            reached: RefCell::default(),
         }))
     }
 
@@ -95,6 +101,15 @@ impl Load {
 
     pub(crate) fn model(&self) -> RefMut<'_, Model> {
         self.0.model.borrow_mut()
+    }
+
+    fn reach(&self, mark: &'static str) {
+        self.0.reached.borrow_mut().insert(mark);
+    }
+
+    /// Those of [`LIMIT_MARKS`] that have occurred.
+    pub(crate) fn reached(&self) -> BTreeSet<&'static str> {
+        self.0.reached.borrow().clone()
     }
 
     /// A number that no earlier call returned.
@@ -130,6 +145,9 @@ impl Load {
                     }
                     if self.mix().has(Feature::GroupOffsets) {
                         self.spawn(55, &gate, groups::commit_offsets);
+                    }
+                    if self.mix().has_low_limits {
+                        self.spawn(56, &gate, limits::run);
                     }
                 }
                 Role::ShareGroup if self.mix().has(Feature::Shared) => {

@@ -89,6 +89,8 @@ pub(crate) struct Machines {
     pub(crate) is_paced: bool,
     /// Whether the brokers check ACLs, and so authenticate each other with a key.
     pub(crate) has_authorization: bool,
+    /// Whether the brokers have low memory limits, and split even small changes into steps.
+    pub(crate) has_low_limits: bool,
     /// Whether the nodes' disks have a volatile write cache, which a failed sync discards.
     pub(crate) write_cache: WriteCache,
     /// The brokers' object store, if they have one.
@@ -117,6 +119,7 @@ impl Machines {
             is_before_disk_states: false,
             is_paced: false,
             has_authorization: false,
+            has_low_limits: false,
             write_cache: WriteCache::None,
             objects: None,
             changes_shards: true,
@@ -183,6 +186,11 @@ impl Machines {
                         config.disk_limits =
                             DeviceLimits { iops: Some(1000), bytes_per_second: Some(8 << 20) };
                         config.tuning.cache_reserve_bytes = 0;
+                    }
+                    if machines.has_low_limits {
+                        config.limits = crate::load::low_limits();
+                        config.tuning.offsets_per_step = 1;
+                        config.tuning.leader_changes_per_step = 1;
                     }
                     if machines.without_capacity == Some(member) {
                         config.limits.partitions_max = 0;

@@ -19,6 +19,8 @@ mod fetch_script;
 mod health;
 #[cfg(test)]
 mod latency;
+#[cfg(test)]
+mod listings;
 mod load;
 mod machines;
 mod mix;
@@ -248,6 +250,7 @@ fn report(totals: &Totals, took: Duration, only: &str) -> ExitCode {
     }
     totals.coverage.table().iter().for_each(|line| print_line(line));
     let names = FAULTS.iter().map(|(_, number, name)| (*name, *number));
+    let names = names.chain(load::LIMIT_MARKS.map(|name| (name, "")));
     let missing: Vec<_> =
         names.filter(|it| it.0.contains(only) && !totals.marks.contains_key(it)).collect();
     print_line(&format!(

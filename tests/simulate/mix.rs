@@ -122,6 +122,8 @@ pub(crate) struct Mix {
     /// Whether one broker stops receiving metadata before partitions are added, and one consumer
     /// keeps running while its topic is recreated.
     pub(crate) has_stale_metadata: bool,
+    /// Whether the brokers have low memory limits, and a client reaches them.
+    pub(crate) has_low_limits: bool,
 }
 
 impl Mix {
@@ -129,10 +131,11 @@ impl Mix {
     pub(crate) fn draw(machines: &mut Machines, seeded: &mut SeededRng) -> Self {
         machines.is_before_disk_states = seeded.chance(8);
         machines.is_paced = seeded.chance(9);
-        // These four are not drawn from `seeded`, which would change the schedules in `seeds.txt`.
+        // These five are not drawn from `seeded`, which would change the schedules in `seeds.txt`.
         let has_stale_consumer = machines.sim.seed() % 4 == 3;
         let loses_writes = machines.sim.seed().is_multiple_of(3);
         let has_stale_metadata = machines.sim.seed() % 5 == 1;
+        machines.has_low_limits = machines.sim.seed() % 7 == 6;
         if machines.sim.seed().is_multiple_of(5) {
             machines.write_cache = WriteCache::Volatile;
         }
@@ -160,11 +163,15 @@ impl Mix {
             ("group.share.record.lock.duration.ms", 4_000),
             ("group.share.delivery.count.limit", 10),
         ];
+        let has_low_limits = machines.has_low_limits;
+        machines
+            .settings
+            .extend(has_low_limits.then_some(("offsets.retention.check.interval.ms", 50)));
         let count = 1 + seeded.below(3);
         let topics: Vec<_> =
             (0..count).map(|index| Rc::new(Topic::draw(index, machines, seeded))).collect();
         let internal = [
-            ("__consumer_offsets", Feature::GroupOffsets, seeded.chance(40)),
+            ("__consumer_offsets", Feature::GroupOffsets, seeded.chance(40) || has_low_limits),
             (
                 "__transaction_state",
                 Feature::TransactionState,
@@ -188,6 +195,7 @@ impl Mix {
             has_stale_consumer,
             loses_writes,
             has_stale_metadata,
+            has_low_limits,
         }
     }
 

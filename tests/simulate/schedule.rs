@@ -15,7 +15,7 @@ use crate::coverage::Feature;
 use crate::fault::Action;
 use crate::fault_injector::FaultInjector;
 use crate::health::{describe_all, eventually};
-use crate::load::{Load, Role, SHARE_GROUP, Writer, connect, create_topic};
+use crate::load::{Load, Role, SHARE_GROUP, Writer, connect, create_limits_topic, create_topic};
 use crate::machines::{Machines, all_nodes};
 use crate::mix::{Mix, pick};
 use crate::witness::Witness;
@@ -90,6 +90,7 @@ async fn simulate_cluster(sim: Sim, world: World, only: String) -> Totals {
     }
     verify::everything(&mut injector).await;
     witness.verify();
+    load.reached().into_iter().for_each(|mark| injector.mark("", mark));
 
     let model = load.model();
     let writes = || model.writes.iter();
@@ -140,6 +141,9 @@ async fn start_clients(world: &World, load: &Load) {
         if topic.is_compacted() {
             load.model().compacted.insert(topic.label());
         }
+    }
+    if mix.has_low_limits {
+        create_limits_topic(&cluster).await;
     }
     if mix.has(Feature::Shared) {
         let settings =

@@ -10,7 +10,7 @@ use tests::checker::model::Scope;
 use crate::coverage::Feature;
 use crate::fault_injector::FaultInjector;
 use crate::health::{describe_all, eventually};
-use crate::load::{Load, Reader, Role, connect};
+use crate::load::{Load, Reader, Role, connect, verify_memory_is_freed};
 use crate::replicas::{self, Agreement};
 use crate::tiering;
 
@@ -54,6 +54,9 @@ pub(crate) async fn everything(injector: &mut FaultInjector) {
     load.stop(Role::ALL).await;
     let report = load.model().check();
     assert!(report.classes().is_empty(), "{report}");
+    if load.mix().has_low_limits {
+        verify_memory_is_freed(&load, &cluster).await;
+    }
     let assigned = replicas::assigned(&world).await;
     // A shutdown changes the recovery.
     if injector.seeded.chance(70) {

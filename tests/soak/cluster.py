@@ -45,6 +45,8 @@ DEFAULTS = {
        for protocol in ("consumer", "share") for bound in ("", "min.")
        for name, value in (("session.timeout.ms", 12_000), ("heartbeat.interval.ms", 2000))},
 }
+# Only the clients of limits.py reach these.
+LIMITS = {"group-offsets-bytes": 20_000, "group-members-bytes": 20_000}
 
 
 def address(node_id):
@@ -115,7 +117,8 @@ class Cluster:
         (work / "bucket").mkdir()
         defaults = "".join(f'"{name}" = "{value}"\n' for name, value in DEFAULTS.items())
         settings = 'journal = "32MiB"\nauthorization = "acl"\nallow-everyone-if-no-acl-found = true'
-        (work / "server.toml").write_text(f"{settings}\n[defaults]\n{defaults}")
+        limits = "".join(f"{name} = {value}\n" for name, value in LIMITS.items())
+        (work / "server.toml").write_text(f"{settings}\n[defaults]\n{defaults}[limits]\n{limits}")
         subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
         self.nodes = {it: Server(self, it) for it in (*QUORUM, EXTRA_NODE)}
         self.members = list(QUORUM)

@@ -28,9 +28,6 @@ use crate::shard::{Shard, ShardGone};
 /// How long a metadata change waits for new logs to become durable.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The number of partitions whose leaders a large election changes without yielding.
-const LEADER_CHANGES_PER_STEP: usize = 1_000;
-
 /// A partition and the shard that owns it.
 pub(crate) type PartitionOwner = (TopicPartition, ShardId);
 
@@ -58,10 +55,14 @@ pub(crate) async fn reconcile(
     Ok(())
 }
 
-/// Splits a long update of `image` into several if it only changes the leaders, ISRs or replica
-/// order of existing partitions. Such records are independent of each other. Any other update stays
-/// whole, because its records may be consistent only together.
-pub(crate) fn split_leader_changes(image: &Image, next: MetadataChange) -> Vec<MetadataChange> {
+/// Splits an update of `image` into parts of `per_step` records if it only changes the leaders,
+/// ISRs or replica order of existing partitions. Such records are independent of each other. Any
+/// other update stays whole, because its records may be consistent only together.
+pub(crate) fn split_leader_changes(
+    image: &Image,
+    next: MetadataChange,
+    per_step: usize,
+) -> Vec<MetadataChange> {
     let keeps_replicas = |record: &Record| {
         let Record::Partition(new) = record else { return false };
         image.partition(new.topic, new.index).is_some_and(|old| {
@@ -71,9 +72,9 @@ pub(crate) fn split_leader_changes(image: &Image, next: MetadataChange) -> Vec<M
     };
     match &next {
         MetadataChange::Records(records)
-            if records.len() > LEADER_CHANGES_PER_STEP && records.iter().all(keeps_replicas) =>
+            if records.len() > per_step && records.iter().all(keeps_replicas) =>
         {
-            let steps = records.chunks(LEADER_CHANGES_PER_STEP);
+            let steps = records.chunks(per_step);
             steps.map(|step| MetadataChange::Records(step.into())).collect()
         }
         _ => vec![next],
@@ -466,7 +467,8 @@ mod tests {
         }
         let lengths = |last: Option<Record>| {
             let records: Vec<Record> = all([2, 1]).chain(last).collect();
-            let steps = split_leader_changes(&image, MetadataChange::Records(records[..].into()));
+            let steps =
+                split_leader_changes(&image, MetadataChange::Records(records[..].into()), 1_000);
             assert!(steps.iter().flat_map(MetadataChange::records).eq(&records));
             steps.iter().map(|it| it.records().len()).collect::<Vec<_>>()
         };

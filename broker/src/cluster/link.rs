@@ -241,7 +241,8 @@ impl ControllerLink {
                 }
             };
             self.persist_cluster_state(shard, &tail).await?;
-            let steps = apply::split_leader_changes(&shard.view.image(), next);
+            let per_step = shard.config.tuning.leader_changes_per_step;
+            let steps = apply::split_leader_changes(&shard.view.image(), next, per_step);
             for step in steps {
                 change_log::log_partition_changes(shard, step.records());
                 shard.world.yield_if_needed().await;

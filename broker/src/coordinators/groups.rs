@@ -144,10 +144,10 @@ impl InternalTopicHandler for Groups {
     }
 
     /// Deletes the committed offsets of deleted topics.
-    fn topics_deleted(&self, shard: &Shard, topics: &[Rc<Topic>]) {
+    fn topics_deleted(&self, _shard: &Shard, topics: &[Rc<Topic>]) {
         let names = topics.iter().map(|topic| &*topic.name).collect();
         for context in self.contexts.all() {
-            expire::delete_topic_offsets(&context, shard, &names);
+            expire::on_topics_deleted(&context, &names);
         }
     }
 
@@ -181,8 +181,8 @@ pub(crate) async fn create_topic(shard: &Rc<Shard>) -> Result<TopicId, ErrorCode
 /// Creates an empty group unless it exists. Fails if the group is being deleted, its id is too
 /// long, or the shard already has the maximum number of groups.
 fn ensure_group(shard: &Shard, context: &GroupPartition, id: &str) -> Result<(), ErrorCode> {
-    if context.machine.groups.borrow().contains_key(id) {
-        return check_not_deleting(context, id);
+    if let Some(group) = context.machine.groups.borrow().get(id) {
+        return check_not_deleting(group);
     }
     if id.len() > ID_BYTES_MAX {
         return Err(ErrorCode::InvalidGroupId);
@@ -197,10 +197,8 @@ fn ensure_group(shard: &Shard, context: &GroupPartition, id: &str) -> Result<(),
 
 /// Fails with a retriable error while the group's offsets are being deleted in steps. A member that
 /// joined then would find only some of them.
-fn check_not_deleting(context: &GroupPartition, id: &str) -> Result<(), ErrorCode> {
-    let is_deleting =
-        |it: &Group| it.lock.strong_count() > 0 && !matches!(it.kind, GroupKind::Share(_));
-    match context.machine.groups.borrow().get(id).is_some_and(is_deleting) {
+fn check_not_deleting(group: &Group) -> Result<(), ErrorCode> {
+    match group.lock.strong_count() > 0 && !matches!(group.kind, GroupKind::Share(_)) {
         true => Err(ErrorCode::CoordinatorLoadInProgress),
         false => Ok(()),
     }

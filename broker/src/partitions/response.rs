@@ -120,6 +120,39 @@ impl EncodedResponse {
         sender.send(&mut slices).await?;
         Ok(bytes)
     }
+
+    /// Sends the responses with writes of `chunk_bytes`, and calls `on_chunk` after each full one.
+    /// Returns the number of bytes sent.
+    ///
+    /// # Errors
+    /// Fails if the peer has closed the connection or no longer accepts data.
+    pub(crate) async fn send_in_chunks<'a>(
+        sender: &mut Sender,
+        responses: impl Iterator<Item = &'a Self>,
+        chunk_bytes: usize,
+        on_chunk: impl Fn(),
+    ) -> io::Result<usize> {
+        let (mut slices, mut chunk, mut bytes) = (Vec::new(), Vec::new(), 0);
+        responses.for_each(|response| response.gather(&mut slices));
+        for slice in &slices {
+            let mut rest = &**slice;
+            while !rest.is_empty() {
+                let (part, after) =
+                    rest.split_at(rest.len().min(chunk_bytes - bytes % chunk_bytes));
+                chunk.push(IoSlice::new(part));
+                (rest, bytes) = (after, bytes + part.len());
+                if bytes % chunk_bytes == 0 {
+                    sender.send(&mut chunk).await?;
+                    chunk.clear();
+                    on_chunk();
+                }
+            }
+        }
+        if !chunk.is_empty() {
+            sender.send(&mut chunk).await?;
+        }
+        Ok(bytes)
+    }
 }
 
 #[cfg(test)]

@@ -111,6 +111,8 @@ pub(crate) struct Connection {
 struct QueuedResponse {
     pending: PendingResponse,
     bytes: usize,
+    /// The bytes that count against `response-memory-bytes`.
+    counted_bytes: usize,
 }
 
 /// The result of handling one request frame.
@@ -485,11 +487,12 @@ impl Connection {
     }
 
     fn queue_response(&self, pending: PendingResponse) {
-        let bytes = pending.bytes();
+        let (bytes, mut counted_bytes) = (pending.bytes(), 0);
         match &pending {
             PendingResponse::Ready(response) => {
                 if response.head_bytes() > UNCOUNTED_RESPONSE_BYTES && !self.is_broker() {
-                    self.registration.add_unsent(response.head_bytes());
+                    counted_bytes = response.head_bytes();
+                    self.registration.add_unsent(counted_bytes);
                 }
                 self.tracer.on_complete(&self.shard, Position::Newest);
             }
@@ -497,7 +500,7 @@ impl Connection {
             PendingResponse::Append { .. } => {}
         }
         self.queued_bytes.set(self.queued_bytes.get() + bytes);
-        self.queued.borrow_mut().push_back(QueuedResponse { pending, bytes });
+        self.queued.borrow_mut().push_back(QueuedResponse { pending, bytes, counted_bytes });
         self.changed.notify_all();
     }
 

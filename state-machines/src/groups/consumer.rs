@@ -331,6 +331,12 @@ impl ConsumerGroup {
         members.chain(changed.filter(|id| !self.members.contains_key(*id)).map(|id| (&**id, 0)))
     }
 
+    /// Returns the id of the member that has the instance id `instance`, or else the id `id`.
+    pub fn find_member(&self, id: &str, instance: Option<&str>) -> Option<&str> {
+        let found = instance.and_then(|it| self.static_members.get(it));
+        found.or_else(|| Some(self.members.get_key_value(id)?.0)).map(|id| &**id)
+    }
+
     /// Iterates over the member id and the client id of each member.
     pub fn client_ids(&self) -> impl ExactSizeIterator<Item = (&str, &str)> {
         self.members.iter().map(|(id, member)| (&**id, &*member.client_id))

@@ -360,6 +360,12 @@ impl ShareGroup {
         })
     }
 
+    /// Returns `id` if it is a member, or was one at the previous group coordinator.
+    pub fn find_member(&self, id: &str) -> Option<&str> {
+        let found = self.members.get_key_value(id).map(|(id, _)| id);
+        found.or_else(|| self.rejoining.get(id)).map(|id| &**id)
+    }
+
     /// Iterates over the member id and the client id of each member.
     pub fn client_ids(&self) -> impl ExactSizeIterator<Item = (&str, &str)> {
         self.members.iter().map(|(id, member)| (&**id, &*member.client_id))
@@ -407,9 +413,11 @@ impl ShareGroup {
         self.initialized_topics.contains_key(&topic)
     }
 
-    /// The number of [`Self::partitions`].
-    pub fn partition_count(&self) -> usize {
-        self.initialized_topics.values().map(|(_, count)| *count as usize).sum()
+    /// The number of [`Self::partitions`]. A deleted topic counts as one, because only its name
+    /// and id remain.
+    pub fn partition_count(&self, topics: &dyn TopicCatalog) -> usize {
+        let counts = self.initialized_topics.iter();
+        counts.map(|(id, (_, count))| topics.name(*id).map_or(1, |_| *count as usize)).sum()
     }
 
     /// Returns all partitions of the topics that the group has consumed.

@@ -39,24 +39,52 @@ fn a_waiting_fetch_gets_no_records_after_its_permission_is_revoked() {
     if crate::fixture::is_apache_kafka() {
         return;
     }
-    let server = start();
-    assert_eq!(connect(&server, ADMIN).create(TOPIC, 1, &[]), ErrorCode::None);
-    let rule =
-        |permission| (permission, READER, number::READ, number::TOPIC, TOPIC, number::LITERAL);
-    add(&server, &[rule(number::ALLOW)]);
-    let partitions = vec![FetchPartition { partition_max_bytes: 9_999, ..Default::default() }];
-    let topics = vec![FetchTopic { topic: TOPIC, partitions, ..Default::default() }];
-    let request = FetchRequest { max_wait_ms: 60_000, min_bytes: 1, topics, ..Default::default() };
-    let mut reader = connect(&server, READER);
-    let pending = reader.send(Api::Fetch, 12, &request);
-    let fetches = || server.plan.metric("corelog_fetch_requests_total").unwrap();
-    until("the fetch has arrived", || fetches() > 0.0);
+    // The epoch -1 fetches without a session, and 0 creates one.
+    for session_epoch in [-1, 0] {
+        let (server, names) = (start(), ["before", TOPIC, "after"]);
+        let rule = |permission, topic| {
+            (permission, READER, number::READ, number::TOPIC, topic, number::LITERAL)
+        };
+        for topic in names {
+            assert_eq!(connect(&server, ADMIN).create(topic, 1, &[]), ErrorCode::None);
+            add(&server, &[rule(number::ALLOW, topic)]);
+        }
+        let partitions = vec![FetchPartition { partition_max_bytes: 9_999, ..Default::default() }];
+        let topics = names.map(|topic| FetchTopic {
+            topic,
+            partitions: partitions.clone(),
+            ..Default::default()
+        });
+        // The fetch waits until each topic has one batch.
+        let records = batch(&[now_ms()]);
+        let request = FetchRequest {
+            max_wait_ms: 20_000,
+            min_bytes: i32::try_from(names.len() * records.len()).unwrap(),
+            session_epoch,
+            topics: topics.into(),
+            ..Default::default()
+        };
+        let mut wire = Wire::connect(server.plan.kafka).unwrap();
+        for topic in ["before", "after"] {
+            assert_eq!(wire.produce(topic, 0, &records).unwrap().0, 0);
+        }
+        let mut reader = connect(&server, READER);
+        let pending = reader.send(Api::Fetch, 12, &request);
+        let fetches = || server.plan.metric("corelog_fetch_requests_total").unwrap();
+        until("the fetch has arrived", || fetches() > 0.0);
 
-    add(&server, &[rule(number::DENY)]);
-    let mut wire = Wire::connect(server.plan.kafka).unwrap();
-    assert_eq!(wire.produce(TOPIC, 0, &batch(&[now_ms()])).unwrap().0, 0);
-    let response = reader.receive(pending);
-    let partition = &response.read::<FetchResponse<'_>>().responses[0].partitions[0];
-    assert_eq!(partition.error_code, ErrorCode::TopicAuthorizationFailed);
-    assert!(partition.records.is_none_or(<[u8]>::is_empty));
+        add(&server, &[rule(number::DENY, TOPIC)]);
+        assert_eq!(wire.produce(TOPIC, 0, &records).unwrap().0, 0);
+        let response = reader.receive(pending);
+        let body = response.read::<FetchResponse<'_>>();
+        for name in names {
+            let partition =
+                &body.responses.iter().find(|it| it.topic == name).unwrap().partitions[0];
+            let found = (partition.error_code, partition.records.map_or(0, <[u8]>::len));
+            match name {
+                TOPIC => assert_eq!(found, (ErrorCode::TopicAuthorizationFailed, 0)),
+                _ => assert_eq!(found, (ErrorCode::None, records.len()), "{name}"),
+            }
+        }
+    }
 }

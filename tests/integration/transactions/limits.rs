@@ -145,10 +145,12 @@ fn s23_the_partitions_of_open_transactions_are_limited() {
         };
         (0..300).take_while(add).count()
     };
-    let [mut a, mut b] = ["a", "b"].map(|id| Producer::begin(&server, id, TxnVersion::V1, 600_000));
-    assert_eq!([fill(&mut a), fill(&mut b)], [300, 100]);
-    assert_eq!(a.end(false), ErrorCode::None);
-    crate::wait::until("the ended transaction no longer counts", || fill(&mut b) == 300);
+    let [mut a, mut b, mut c] =
+        ["a", "b", "c"].map(|id| Producer::begin(&server, id, TxnVersion::V1, 600_000));
+    // The first fills the limit, and the second is the one that may exceed it.
+    assert_eq!([fill(&mut a), fill(&mut b), fill(&mut c)], [300, 300, 100]);
+    assert_eq!(b.end(false), ErrorCode::None);
+    crate::wait::until("another transaction may exceed the limit", || fill(&mut c) == 300);
 }
 
 #[test]

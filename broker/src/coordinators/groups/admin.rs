@@ -117,7 +117,7 @@ pub(crate) async fn delete(shard: &Rc<Shard>, group: &str) -> Result<(), ErrorCo
     let is_share = lock.is_some();
     let id: String = group.to_owned();
     with_coordinator(shard, group, move |owner_shard, context: Rc<GroupPartition>| async move {
-        let id = Rc::from(id);
+        let (id, per_step) = (Rc::from(id), owner_shard.config.tuning.offsets_per_step);
         let mut _deleting = None;
         // The last write removes the group together with its remaining offsets.
         loop {
@@ -127,9 +127,9 @@ pub(crate) async fn delete(shard: &Rc<Shard>, group: &str) -> Result<(), ErrorCo
                 if !group.kind.is_idle() || matches!(group.kind, GroupKind::Share(_)) != is_share {
                     return Err(ErrorCode::NonEmptyGroup);
                 }
-                group.offsets.partitions().map(|it| it.0).take(expire::OFFSETS_PER_STEP).collect()
+                group.offsets.partitions().map(|it| it.0).take(per_step).collect()
             };
-            if partitions.len() < expire::OFFSETS_PER_STEP {
+            if partitions.len() < per_step {
                 break;
             }
             if let Some(group) = context.machine.groups.borrow_mut().get_mut(&id) {

@@ -121,7 +121,7 @@ fn submit_heartbeat(
         group: &group,
         member: &member_id,
         epoch: heartbeat.epoch,
-        is_static: heartbeat.instance_id.is_some(),
+        instance: heartbeat.instance_id.as_deref(),
         bytes: heartbeat.bytes(),
     };
     memory::admit_member(shard, context, &request)?;

@@ -5,12 +5,14 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures_lite::future::or;
 use protocol::ErrorCode;
 use protocol::kafka::group_log::GroupKey;
+use protocol::mutation::{self, Bug};
 use runtime::sync::oneshot;
 
 use super::classic::ClassicGroupState;
-use super::offsets::{NamedPartition, OffsetAndMetadata, Offsets};
+use super::offsets::{NamedPartition, OffsetAndMetadata};
 use super::state::{Completion, WriteNotifier};
 use super::state::{Group, GroupKind, GroupPartition};
 use super::{consumer, memory};
@@ -19,68 +21,87 @@ use crate::shard::Shard;
 
 /// How long a group with no members and no offsets is kept, in case its members rejoin.
 const EMPTY_GROUP_RETENTION: Duration = Duration::from_secs(60);
+/// Even with the longest group id, a batch of this many tombstones fits into a replication frame.
+const TOMBSTONES_PER_WRITE: usize = 256;
 
-/// Periodically expires offsets and empty groups until the partition is closed.
+/// Removes the offsets of deleted topics, and periodically expires offsets and empty groups, until
+/// the partition is closed.
 pub(super) async fn run(context: &GroupPartition, shard: &Rc<Shard>) {
-    let mut checked = shard.world.now();
-    while !context.is_closed() {
-        memory::measure(shard, context).await;
-        let interval = context.machine.settings.retention_check_interval.min(EMPTY_GROUP_RETENTION);
-        // Stopping the broker interrupts the sleep; closing the partition does not.
-        if shard.world.timeout(interval, shard.world.stopping()).await.is_ok()
-            || context.is_closed()
-        {
-            return;
+    let (machine, world) = (&context.machine, &shard.world);
+    let (check_interval, per_step) =
+        (machine.settings.retention_check_interval, shard.config.tuning.offsets_per_step);
+    let retention_ms = i64::try_from(machine.settings.retention.as_millis()).unwrap_or(i64::MAX);
+    let mut checked = world.now();
+    memory::measure(shard, context).await;
+    while !context.is_closed() && !world.is_stopping() {
+        if world.now().since(checked) >= check_interval {
+            checked = world.now();
+            let expired =
+                |group: &Group| expired_offsets(group, world.wall_ms(), retention_ms, per_step);
+            delete_in_steps(context, shard, "expired", expired).await;
+            // A commit may have raced with the deletion of its topic, or a tombstone failed.
+            machine.has_deleted_topics.set(true);
         }
-        let now = shard.world.now();
-        if now.since(checked) >= context.machine.settings.retention_check_interval {
-            checked = now;
-            delete_expired_offsets(context, shard).await;
-            // A commit may have raced with the deletion of its topic, or a tombstone failed. Stale
-            // offsets of a recreated topic stay hidden: a tombstone could erase a newer commit.
-            let image = shard.view.image();
-            forget_where(context, shard, |topic, _| image.topic_id(topic).is_none());
+        if machine.has_deleted_topics.take() {
+            let stale = |group: &Group| {
+                let image = shard.view.image();
+                group.offsets.stale(|topic| image.topic_id(topic), per_step)
+            };
+            delete_in_steps(context, shard, "topic deleted", stale).await;
         }
         remove_idle_groups(context, shard);
+        memory::measure(shard, context).await;
+        if !machine.has_deleted_topics.get() {
+            // Closing the partition does not interrupt the wait.
+            let woken = or(machine.topics_deleted.notified(), world.stopping());
+            let _elapsed = world.timeout(check_interval.min(EMPTY_GROUP_RETENTION), woken).await;
+        }
     }
 }
 
-async fn delete_expired_offsets(context: &GroupPartition, shard: &Shard) {
-    let retention_ms =
-        i64::try_from(context.machine.settings.retention.as_millis()).unwrap_or(i64::MAX);
+/// Deletes the offsets that `select` returns for each group, which are at most `offsets_per_step`.
+/// It waits for the writes after that many, so that commits still fit into the write queue.
+async fn delete_in_steps(
+    context: &GroupPartition,
+    shard: &Shard,
+    reason: &str,
+    select: impl Fn(&Group) -> Vec<NamedPartition>,
+) {
     let groups = &context.machine.groups;
     let ids: Vec<Rc<str>> = groups.borrow().keys().cloned().collect();
+    let mut queued = 0;
     for id in ids {
         shard.world.yield_if_needed().await;
         // The offsets are selected again for each step, because a client may commit in between.
         while !context.is_closed() {
-            let now_ms = shard.world.wall_ms();
-            let select = |group: &Group| expired_offsets(group, now_ms, retention_ms);
-            let mut partitions = groups.borrow().get(&id).map(select).unwrap_or_default();
-            partitions.truncate(OFFSETS_PER_STEP);
+            let partitions = groups.borrow().get(&id).map(&select).unwrap_or_default();
             if partitions.is_empty() {
                 break;
             }
-            tracing::info!(group = &*id, offsets = partitions.len(), "removed expired offsets");
-            if partitions.len() < OFFSETS_PER_STEP {
-                forget(context, shard, &id, &partitions);
+            tracing::info!(group = &*id, offsets = partitions.len(), reason, "removing offsets");
+            queued += partitions.len();
+            if queued < shard.config.tuning.offsets_per_step {
+                for chunk in partitions.chunks(TOMBSTONES_PER_WRITE) {
+                    tombstone_offsets(context, shard, &id, chunk.to_vec(), None);
+                }
                 break;
             }
-            // A failure has been logged, and the next check tries again.
-            if delete_offsets(context, shard, &id, &partitions).await.is_err() {
-                break;
+            queued = 0;
+            if let Err(code) = delete_offsets(context, shard, &id, &partitions).await {
+                tracing::warn!(%code, reason, "cannot remove offsets; the next check tries again");
+                return;
             }
         }
     }
 }
 
-/// Returns the partitions whose committed offsets have expired (KIP-211).
-fn expired_offsets(group: &Group, now_ms: i64, retention_ms: i64) -> Vec<NamedPartition> {
-    // An offset whose new commit is still being written looks expired here. Its tombstone would
-    // follow that commit in the log, and erase it.
-    if group.commits_in_flight > 0 {
-        return Vec::new();
-    }
+/// Returns up to `max` partitions whose committed offsets have expired (KIP-211).
+fn expired_offsets(
+    group: &Group,
+    now_ms: i64,
+    retention_ms: i64,
+    max: usize,
+) -> Vec<NamedPartition> {
     let is_expired = |since_ms: i64| now_ms.saturating_sub(since_ms) >= retention_ms;
     let names = group.offsets.all().map(|(name, _)| &**name);
     let subscribed = LazyCell::new(|| group.kind.subscribed_topics(names));
@@ -98,7 +119,7 @@ fn expired_offsets(group: &Group, now_ms: i64, retention_ms: i64) -> Vec<NamedPa
                 };
                 is_expired(used_ms) && is_unused(topic)
             };
-            return due_partitions(group, due);
+            return due_partitions(group, due, max);
         }
         GroupKind::Streams(streams) => {
             let due = |topic: &str, committed: &OffsetAndMetadata| {
@@ -108,7 +129,7 @@ fn expired_offsets(group: &Group, now_ms: i64, retention_ms: i64) -> Vec<NamedPa
                 };
                 is_expired(used_ms) && is_unused(topic)
             };
-            return due_partitions(group, due);
+            return due_partitions(group, due, max);
         }
         // Share groups have no committed offsets.
         GroupKind::Share(_) => return Vec::new(),
@@ -127,17 +148,20 @@ fn expired_offsets(group: &Group, now_ms: i64, retention_ms: i64) -> Vec<NamedPa
             _ => false,
         },
     };
-    due_partitions(group, due)
+    due_partitions(group, due, max)
 }
 
 fn due_partitions(
     group: &Group,
     due: impl Fn(&str, &OffsetAndMetadata) -> bool,
+    max: usize,
 ) -> Vec<NamedPartition> {
     let is_due = |(partition, one): &(NamedPartition, &OffsetAndMetadata)| {
-        due(&partition.0, one) && !group.offsets.is_pending(partition)
+        due(&partition.0, one)
+            && !group.offsets.is_pending(partition)
+            && (!group.offsets.may_be_replaced(one) || mutation::on(Bug::ExpiryErasesCommit))
     };
-    group.offsets.partitions().filter(is_due).map(|(at, _)| at).collect()
+    group.offsets.partitions().filter(is_due).map(|(at, _)| at).take(max).collect()
 }
 
 fn remove_idle_groups(context: &GroupPartition, shard: &Shard) {
@@ -198,6 +222,27 @@ pub(super) fn remove(
     }
 }
 
+/// Removes a group from memory once the tombstones of [`remove`] are committed. Members and offsets
+/// that arrived during the write stay.
+pub(super) fn on_removed(
+    context: &GroupPartition,
+    shard: &Shard,
+    id: &str,
+    partitions: &[NamedPartition],
+) {
+    let mut groups = context.machine.groups.borrow_mut();
+    let Some(group) = groups.get_mut(id) else { return };
+    for (topic, partition) in partitions {
+        group.offsets.set(topic, *partition, None);
+    }
+    if group.kind.is_idle() && group.offsets.is_empty() {
+        groups.remove(id);
+    } else if group.kind.is_idle() {
+        let new = Group::new(&context.machine.settings.classic_config, shard.now());
+        (group.kind, group.recorded) = (new.kind, new.recorded);
+    }
+}
+
 /// Deletes a group's committed offsets for `partitions`. It starts all writes before it first
 /// waits, and returns once they are committed.
 ///
@@ -219,13 +264,6 @@ pub(super) async fn delete_offsets(
         response.await.map_err(|_closed| ErrorCode::NotCoordinator)??;
     }
     Ok(())
-}
-
-/// Like [`delete_offsets`], but does not wait for the writes.
-fn forget(context: &GroupPartition, shard: &Shard, id: &Rc<str>, partitions: &[NamedPartition]) {
-    for chunk in partitions.chunks(TOMBSTONES_PER_WRITE) {
-        tombstone_offsets(context, shard, id, chunk.to_vec(), None);
-    }
 }
 
 fn tombstone_offsets(
@@ -250,48 +288,13 @@ fn offset_tombstones(id: &str, partitions: &[NamedPartition]) -> Records {
     records
 }
 
-/// Deletes the offsets of deleted topics, so that they do not apply to a new topic with the same
-/// name.
-pub(super) fn delete_topic_offsets(
-    context: &GroupPartition,
-    shard: &Shard,
-    names: &BTreeSet<&str>,
-) {
-    forget_in_each_group(context, shard, |offsets| {
-        let deleted = offsets.all().filter(|(topic, _)| names.contains(&***topic));
-        let committed = deleted
-            .flat_map(|(topic, partitions)| partitions.keys().map(|it| (Rc::clone(topic), *it)));
-        let pending = offsets.pending_partitions().filter(|(topic, _)| names.contains(&**topic));
-        committed.chain(pending.cloned()).collect()
-    });
-}
-
-/// Deletes the committed and pending offsets that match, given their topic's name.
-pub(super) fn forget_where(
-    context: &GroupPartition,
-    shard: &Shard,
-    matches: impl Fn(&str, &OffsetAndMetadata) -> bool,
-) {
-    forget_in_each_group(context, shard, |offsets| offsets.matching(&matches));
-}
-
-/// Even with the longest group id, a batch of this many tombstones fits into a replication frame.
-const TOMBSTONES_PER_WRITE: usize = 256;
-/// DeleteGroups and offset expiry remove this many offsets, then wait for that write to complete.
-pub(super) const OFFSETS_PER_STEP: usize = 4_096;
-
-fn forget_in_each_group(
-    context: &GroupPartition,
-    shard: &Shard,
-    select: impl Fn(&Offsets) -> BTreeSet<NamedPartition>,
-) {
-    let groups = context.machine.groups.borrow();
-    let selected = groups.iter().map(|(id, group)| (Rc::clone(id), select(&group.offsets)));
-    let selected: Vec<_> = selected.filter(|(_, partitions)| !partitions.is_empty()).collect();
-    drop(groups);
-    for (id, partitions) in selected {
-        forget(context, shard, &id, &Vec::from_iter(partitions));
+/// Makes [`run`] remove the offsets of deleted topics. Until then, they are hidden from clients.
+pub(super) fn on_topics_deleted(context: &GroupPartition, names: &BTreeSet<&str>) {
+    for group in context.machine.groups.borrow_mut().values_mut() {
+        group.offsets.mark_deleted(|topic| names.contains(topic));
     }
+    context.machine.has_deleted_topics.set(true);
+    context.machine.topics_deleted.notify_all();
 }
 
 #[cfg(test)]
@@ -319,6 +322,7 @@ mod tests {
             commit_ms,
             expire_ms,
             topic_id: None,
+            last_commit: 0,
         }
     }
 
@@ -341,15 +345,24 @@ mod tests {
     }
 
     #[test]
-    fn nothing_expires_while_a_commit_is_being_written() {
+    fn an_offset_does_not_expire_while_a_commit_for_it_may_be_in_flight() {
         let mut group = group("", Vec::new());
-        assert_eq!(expired_topics(&group, 20), ["t", "u"]);
-        group.commits_in_flight = 1;
-        assert!(expired_topics(&group, 20).is_empty());
+        let first = group.offsets.begin_commit(0);
+        group.offsets.of_topic("t").unwrap().get_mut(&0).unwrap().last_commit = first;
+        let second = group.offsets.begin_commit(0);
+        let rejected = group.offsets.begin_commit(0);
+        group.offsets.end_commit(rejected);
+        assert_eq!(expired_topics(&group, 20), ["u"]);
+
+        group.offsets.end_commit(first);
+        group.offsets.set("new", 0, Some(committed(DAY_MS, None)));
+        assert_eq!(expired_topics(&group, 20), ["t", "u"], "the second commit may be for `new`");
+        group.offsets.end_commit(second);
+        assert_eq!(expired_topics(&group, 20), ["new", "t", "u"]);
     }
 
     fn expired_topics(group: &Group, day: i64) -> Vec<String> {
-        let partitions = expired_offsets(group, day * DAY_MS, 7 * DAY_MS).into_iter();
+        let partitions = expired_offsets(group, day * DAY_MS, 7 * DAY_MS, 9).into_iter();
         partitions.map(|(topic, _)| topic.as_ref().to_owned()).collect()
     }
 

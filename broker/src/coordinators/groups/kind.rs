@@ -90,6 +90,16 @@ impl GroupKind {
         }
     }
 
+    /// The id of the existing member that a request with these ids continues or replaces.
+    pub(super) fn find_member(&self, id: &str, instance: Option<&str>) -> Option<&str> {
+        match self {
+            Self::Classic(group) => group.find_member(id, instance),
+            Self::Consumer(group) => group.find_member(id, instance),
+            Self::Share(group) => group.find_member(id),
+            Self::Streams(group) => group.find_member(id, instance),
+        }
+    }
+
     /// The number of members.
     pub(super) fn size(&self) -> usize {
         match self {

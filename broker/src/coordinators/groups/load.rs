@@ -47,6 +47,10 @@ pub(crate) fn finish(groups: &mut Groups, settings: &Settings, now: Now) {
             )));
         }
     }
+    // Replaying the tombstones of a deleted group leaves an empty one.
+    groups.retain(|_, group| {
+        !matches!(group.kind, GroupKind::Classic(_)) || group.recorded || !group.offsets.is_empty()
+    });
 }
 
 /// Applies one record. A record that cannot be decoded is logged and skipped, so that other groups

@@ -76,7 +76,7 @@ pub(crate) async fn join(shard: &Rc<Shard>, request: JoinRequest) -> JoinResult 
                         group: &group,
                         member: &join.member_id,
                         epoch: 0,
-                        is_static: join.instance_id.is_some(),
+                        instance: join.instance_id.as_deref(),
                         bytes: join.bytes(),
                     };
                     memory::admit_member(&owner_shard, &context, &request).map_err(|it| it.code)?;
@@ -205,7 +205,7 @@ pub(crate) async fn sync(shard: &Rc<Shard>, request: SyncRequest) -> SyncResult 
                 Err(_none) => Err(ErrorCode::UnknownMemberId),
             };
             if bytes > 0 {
-                memory::measure_group(&context, &group);
+                memory::measure_group(&owner_shard, &context, &group);
             }
             result
         });

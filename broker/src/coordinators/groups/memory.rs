@@ -80,15 +80,15 @@ pub(super) struct MemberRequest<'a> {
     pub(super) member: &'a str,
     /// The member epoch of a heartbeat: 0 joins, and a negative one leaves. 0 for a classic join.
     pub(super) epoch: i32,
-    /// Whether it has an instance id, and so may replace a member with another id.
-    pub(super) is_static: bool,
+    /// With an instance id, the request may replace a member that has another id.
+    pub(super) instance: Option<&'a str>,
     /// The size of its settings and subscription.
     pub(super) bytes: usize,
 }
 
 /// Admits a member's request. A group that does not exist is left for the caller to report.
 ///
-/// Known and static members may exceed the limits somewhat, because the error stops a consumer, and
+/// Existing members may exceed the limits somewhat, because the error stops a consumer, and
 /// the subscription of a classic member grows in an ordinary rebalance.
 ///
 /// # Errors
@@ -98,15 +98,20 @@ pub(super) fn admit_member(
     context: &GroupPartition,
     request: &MemberRequest<'_>,
 ) -> Result<(), GroupError> {
-    let &MemberRequest { group: id, member, epoch, is_static, bytes } = request;
+    let &MemberRequest { group: id, member, epoch, instance, bytes } = request;
     if epoch < 0 || epoch > 0 && bytes <= UNMEASURED_HEARTBEAT_BYTES {
         return Ok(());
     }
     let mut groups = context.machine.groups.borrow_mut();
     let Some(group) = groups.get_mut(id) else { return Ok(()) };
-    let (all, own) = measure_members(id, &group.kind, member);
-    let growth = with_overhead(id, member, bytes).saturating_sub(own);
-    let (is_known, max) = (own > 0 || is_static, shard.config.limits.group_members_bytes);
+    let existing = group.kind.find_member(member, instance);
+    if epoch > 0 && existing.is_none() {
+        // The group rejects it, with an error that makes the member join again.
+        return Ok(());
+    }
+    let (all, own) = measure_members(id, &group.kind, existing.unwrap_or(member));
+    let growth = with_overhead(id, existing.unwrap_or(member), bytes).saturating_sub(own);
+    let (is_known, max) = (existing.is_some(), shard.config.limits.group_members_bytes);
     let max = if is_known { max.saturating_add(max / 5) } else { max };
     // A heartbeat lists only the settings that have changed, so `growth` can be 0 although the
     // member grows. Reject such heartbeats too once the group has twice the limit.
@@ -139,7 +144,7 @@ pub(super) fn admit_assignments(
 }
 
 /// Admits a subscription of a share group to the topics `names`. The group keeps their partitions
-/// until it is deleted. Call [`measure_group`] once the group has handled the request.
+/// until it or the topic is deleted. Call [`measure_group`] once it has handled the request.
 ///
 /// # Errors
 /// The shard's groups would exceed their limit.
@@ -159,34 +164,48 @@ pub(super) fn admit_share_topics(
     grow(shard, context, group, partitions * SHARE_PARTITION_BYTES, false)
 }
 
-/// Admits a commit. The limits never reject one that only replaces offsets, without longer
-/// metadata.
+/// Admits a commit, marks the offsets that it replaces, and returns the bytes that it adds. The
+/// limits never reject a commit that only replaces offsets, without longer metadata.
 ///
 /// # Errors
 /// The group's offsets or the shard's groups would exceed their limit. Or, with a retriable error,
-/// the group's open transactions hold too many offsets.
+/// the group's open transactions or unwritten commits hold too many offsets, or this shard does
+/// not know a topic.
 pub(super) fn admit_offsets(
     shard: &Shard,
     context: &GroupPartition,
     commit: &CommitOffsets,
-) -> Result<(), ErrorCode> {
+) -> Result<usize, ErrorCode> {
     let mut groups = context.machine.groups.borrow_mut();
-    let Some(group) = groups.get_mut(commit.group.as_str()) else { return Ok(()) };
-    let (mut bytes, mut growth) = (0, 0);
+    let Some(group) = groups.get_mut(commit.group.as_str()) else { return Ok(0) };
+    let (mut bytes, mut growth, sequence) = (0, 0, group.offsets.next_commit());
     for topic in &commit.topics {
-        let stored = group.offsets.of_topic(&topic.topic);
+        let (mut stored, mut is_known) = (group.offsets.of_topic(&topic.topic), false);
         growth += if stored.is_none() { offsets::topic_bytes(&topic.topic) } else { 0 };
         for (index, _, _, metadata) in &topic.partitions {
-            let replaced = stored.and_then(|it| it.get(index));
-            let replaced = replaced.map_or(0, |it| offsets::offset_bytes(&it.metadata));
+            let replaced = stored.as_mut().and_then(|it| it.get_mut(index)).map_or(0, |it| {
+                it.last_commit = sequence;
+                is_known |= it.topic_id == Some(topic.topic_id);
+                offsets::offset_bytes(&it.metadata)
+            });
             bytes += offsets::offset_bytes(metadata);
             growth += offsets::offset_bytes(metadata).saturating_sub(replaced);
         }
+        // The shard that validated the commit may have newer metadata. This one would take the
+        // offsets for those of a deleted topic, and remove them.
+        if !is_known && shard.view.image().topic(topic.topic_id).is_none() {
+            return Err(ErrorCode::CoordinatorLoadInProgress);
+        }
     }
     let (limits, committed) = (&shard.config.limits, group.offsets.committed_bytes());
-    if growth > 0 && committed + growth > limits.group_offsets_bytes {
+    let reserved = group.offsets.reserved_bytes();
+    if growth > 0 && committed + reserved + growth > limits.group_offsets_bytes {
         limits::reached(shard, Limit::GroupOffsetsBytes);
-        return Err(ErrorCode::InvalidCommitOffsetSize);
+        // The commits that are being written may add the same offsets as this one.
+        return Err(match committed + growth > limits.group_offsets_bytes {
+            true => ErrorCode::InvalidCommitOffsetSize,
+            false => ErrorCode::CoordinatorLoadInProgress,
+        });
     }
     // Until a transaction ends, its offsets take memory in addition to those that they replace.
     if commit.transaction.is_some() && group.offsets.pending_bytes() > 0 {
@@ -201,7 +220,11 @@ pub(super) fn admit_offsets(
             return Err(ErrorCode::CoordinatorNotAvailable);
         }
     }
-    grow(shard, context, group, growth, false).map_err(|_full| ErrorCode::InvalidCommitOffsetSize)
+    grow(shard, context, group, growth, false).map_err(|_full| match reserved {
+        0 => ErrorCode::InvalidCommitOffsetSize,
+        _ => ErrorCode::CoordinatorLoadInProgress,
+    })?;
+    Ok(growth)
 }
 
 /// Counts `growth` more bytes for the group, unless that exceeds `group-memory-bytes`. The limit
@@ -230,6 +253,7 @@ fn grow(
 /// Sets the size with which the group counts in its partition to its present size plus `growth`.
 fn set_total(context: &GroupPartition, group: &mut Group, growth: usize) {
     let offsets = group.offsets.committed_bytes() + group.offsets.pending_bytes();
+    let growth = growth + group.offsets.reserved_bytes();
     let total = group.size.members + group.size.assignments + offsets + growth;
     let bytes = &context.machine.bytes;
     bytes.set(bytes.get().saturating_sub(group.size.total) + total);
@@ -237,13 +261,15 @@ fn set_total(context: &GroupPartition, group: &mut Group, growth: usize) {
 }
 
 /// Measures a group again.
-pub(super) fn measure_group(context: &GroupPartition, id: &str) {
+pub(super) fn measure_group(shard: &Shard, context: &GroupPartition, id: &str) {
     let mut groups = context.machine.groups.borrow_mut();
     let Some(group) = groups.get_mut(id) else { return };
     group.size.members = measure_members(id, &group.kind, "").0;
     group.size.assignments = match &group.kind {
         GroupKind::Classic(classic) => classic.assignment_bytes(),
-        GroupKind::Share(share) => share.partition_count() * SHARE_PARTITION_BYTES,
+        GroupKind::Share(share) => {
+            share.partition_count(&*shard.view.image()) * SHARE_PARTITION_BYTES
+        }
         GroupKind::Consumer(_) | GroupKind::Streams(_) => 0,
     };
     set_total(context, group, 0);
@@ -254,7 +280,10 @@ pub(super) async fn measure(shard: &Shard, context: &GroupPartition) {
     let groups = &context.machine.groups;
     let ids: Vec<Rc<str>> = groups.borrow().keys().cloned().collect();
     for id in ids {
-        measure_group(context, &id);
+        measure_group(shard, context, &id);
+        if let Some(group) = groups.borrow_mut().get_mut(&id) {
+            group.offsets.forget_old_orders();
+        }
         shard.world.yield_if_needed().await;
     }
     // Summing again also removes the sizes of deleted groups.

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use protocol::ErrorCode;
-use protocol::kafka::group_log::GroupKey;
+use protocol::kafka::group_log::{GroupKey, GroupMetadataValue, GroupValue};
 
 use super::classic::ClassicGroup;
 use super::consumer::{ConsumerGroup, GroupError, SUBSCRIPTIONS_TOO_COSTLY};
@@ -93,17 +93,16 @@ pub(super) fn ensure_consumer_group(
     Ok(())
 }
 
-/// Ensures that `id` is a streams group. An empty classic or consumer group is converted, so that
-/// an application keeps its committed offsets when it switches protocol.
+/// Converts an empty classic or consumer group to a streams group, so that an application keeps its
+/// committed offsets when it switches protocol. A streams group stays as it is.
 ///
 /// # Errors
 /// The group is a share group or has members of another protocol.
-pub(super) fn ensure_streams_group(
+pub(super) fn convert_to_streams(
     shard: &Shard,
     context: &GroupPartition,
     id: &str,
 ) -> Result<(), GroupError> {
-    ensure_group(shard, context, id)?;
     let mut records = Records::default();
     {
         let mut groups = context.machine.groups.borrow_mut();
@@ -129,12 +128,12 @@ pub(super) fn ensure_streams_group(
         }
         *kind = GroupKind::Streams(Box::new(StreamsGroup::new(Rc::from(id), shard.now())));
     }
-    write_tombstones(shard, context, id, records);
+    write_conversion(shard, context, id, records);
     Ok(())
 }
 
-/// Writes the tombstones for the old records of a group that has changed type.
-fn write_tombstones(shard: &Shard, context: &GroupPartition, id: &str, records: Records) {
+/// Writes the records with which a group changes its type.
+fn write_conversion(shard: &Shard, context: &GroupPartition, id: &str, records: Records) {
     if !records.is_empty() {
         // The outcome can be ignored: if this write fails so do later ones, and later records take
         // precedence.
@@ -158,7 +157,7 @@ pub(super) fn prepare_for_classic_member(
     let mut records = Records::default();
     {
         let mut groups = context.machine.groups.borrow_mut();
-        let Some(Group { kind, .. }) = groups.get_mut(id) else { return Ok(()) };
+        let Some(Group { kind, recorded, .. }) = groups.get_mut(id) else { return Ok(()) };
         match kind {
             GroupKind::Consumer(consumer) if consumer.is_idle() => {
                 consumer.add_tombstones(&mut records).expect(FITS);
@@ -173,12 +172,20 @@ pub(super) fn prepare_for_classic_member(
             GroupKind::Streams(_) => return Err(ErrorCode::InconsistentGroupProtocol),
             GroupKind::Classic(_) | GroupKind::Consumer(_) | GroupKind::Share(_) => return Ok(()),
         }
-        *kind = GroupKind::Classic(Box::new(ClassicGroup::new(
-            Rc::clone(&context.machine.settings.classic_config),
-            shard.now(),
-        )));
+        // The join may not complete. Without a protocol type, the offsets would then expire like
+        // those of a group that never had members: by the time of their commit alone.
+        let value = GroupMetadataValue {
+            protocol_type: "consumer",
+            current_state_timestamp: shard.world.wall_ms(),
+            ..GroupMetadataValue::default()
+        };
+        let write = |into: &mut Vec<u8>| value.write(into);
+        records.add(&GroupKey::Group { group: id }, Some(write)).expect(FITS);
+        let config = Rc::clone(&context.machine.settings.classic_config);
+        *kind = GroupKind::Classic(Box::new(ClassicGroup::restore(config, &value, shard.now())));
+        *recorded = true;
     }
-    write_tombstones(shard, context, id, records);
+    write_conversion(shard, context, id, records);
     Ok(())
 }
 

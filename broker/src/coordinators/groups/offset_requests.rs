@@ -12,7 +12,7 @@ use runtime::sync::oneshot;
 use super::classic::MemberIdentity;
 use super::offsets::{OffsetAndMetadata, Offsets};
 use super::state::Completion;
-use super::state::{Group, GroupKind, GroupPartition, OffsetChange};
+use super::state::{GroupKind, GroupPartition, OffsetChange};
 use super::{check_not_deleting, ensure_group, expire, memory};
 use crate::coordinators::engine::with_coordinator;
 use crate::coordinators::engine::writer::{Records, WriteKind as Author};
@@ -87,10 +87,12 @@ fn queue(
     context: &GroupPartition,
     commit: CommitOffsets,
 ) -> Result<Option<(CommitReceiver, Duration)>, ErrorCode> {
-    if context.is_share(&commit.group) {
-        return Err(ErrorCode::GroupIdNotFound);
+    if let Some(group) = context.machine.groups.borrow().get(commit.group.as_str()) {
+        if matches!(group.kind, GroupKind::Share(_)) {
+            return Err(ErrorCode::GroupIdNotFound);
+        }
+        check_not_deleting(group)?;
     }
-    check_not_deleting(context, &commit.group)?;
     if commit.transaction.is_some() {
         check_transactional(shard, context, &commit)?;
     } else {
@@ -109,7 +111,7 @@ fn queue(
     if cost > COMMIT_COST_MAX {
         return Err(ErrorCode::InvalidCommitOffsetSize);
     }
-    memory::admit_offsets(shard, context, &commit)?;
+    let added_bytes = memory::admit_offsets(shard, context, &commit)?;
     let mut changes = Vec::with_capacity(count);
     for TopicOffsets { topic, topic_id, partitions } in commit.topics {
         let topic: Rc<str> = Rc::from(topic);
@@ -122,6 +124,7 @@ fn queue(
                 commit_ms,
                 expire_ms,
                 topic_id: Some(topic_id),
+                last_commit: 0,
             };
             let key = GroupKey::Offset { group: id, topic: &topic, partition };
             let record = one.record();
@@ -145,12 +148,12 @@ fn queue(
         let completion = Completion::Pending { group, producer: producer.get(), changes, done };
         context.write_as(shard, Author::InTransaction(producer, epoch), records, completion);
     } else {
-        if let Some(group) = context.machine.groups.borrow_mut().get_mut(id) {
-            group.commits_in_flight += 1;
-        }
+        let mut groups = context.machine.groups.borrow_mut();
+        let offsets = &mut groups.get_mut(id).ok_or(ErrorCode::GroupIdNotFound)?.offsets;
+        let sequence = offsets.begin_commit(added_bytes);
+        drop(groups);
         let changes = changes.into_iter().map(|((topic, index), one)| (topic, index, Some(one)));
-        let completion =
-            Completion::Offsets { group, changes: changes.collect(), done: Some(done) };
+        let completion = Completion::Commit { group, sequence, changes: changes.collect(), done };
         context.write(shard, records, completion);
     }
     let per_second = context.machine.settings.commits_per_second;
@@ -382,23 +385,21 @@ pub(crate) async fn delete_offsets(
 }
 
 impl GroupPartition {
-    /// Applies a commit or a deletion of offsets whose write has completed.
+    /// Applies a deletion of offsets, or the commit with this sequence number, after its write.
     pub(super) fn on_offsets_written(
         &self,
-        shard: &Shard,
-        id: &Rc<str>,
+        id: &str,
+        commit: Option<u64>,
         changes: Vec<OffsetChange>,
         has_succeeded: bool,
     ) {
         let mut groups = self.machine.groups.borrow_mut();
-        let is_commit = changes.first().is_some_and(|(.., committed)| committed.is_some());
-        if let Some(group) = groups.get_mut(id).filter(|_| is_commit) {
-            // The count is 0 if the group was deleted and created again during the write.
-            group.commits_in_flight = group.commits_in_flight.saturating_sub(1);
+        // A group is not removed while it has a commit in flight.
+        let Some(group) = groups.get_mut(id) else { return };
+        if let Some(sequence) = commit {
+            group.offsets.end_commit(sequence);
         }
         if has_succeeded {
-            let new = || Group::new(&self.machine.settings.classic_config, shard.now());
-            let group = groups.entry(Rc::clone(id)).or_insert_with(new);
             for (topic, partition, committed) in changes {
                 group.offsets.set(&topic, partition, committed);
             }

@@ -3,7 +3,7 @@
 //! An offset is stored here only after its record is committed, so clients never see an offset that
 //! a crash could lose.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use protocol::TopicId;
@@ -20,6 +20,8 @@ pub(crate) struct OffsetAndMetadata {
     pub(crate) expire_ms: Option<i64>,
     /// The topic that had the name at the time of the commit. Older releases did not store it.
     pub(crate) topic_id: Option<TopicId>,
+    /// No commit with a higher sequence number has been queued for this partition.
+    pub(crate) last_commit: u64,
 }
 
 /// A transactional offset and its position among the group's offset records. Of two offsets for a
@@ -40,6 +42,7 @@ impl OffsetAndMetadata {
             commit_ms: value.commit_timestamp,
             expire_ms: (value.expire_timestamp >= 0).then_some(value.expire_timestamp),
             topic_id,
+            last_commit: 0,
         }
     }
 
@@ -89,6 +92,15 @@ pub(crate) struct Offsets {
     /// Counts of transactional offsets that are still being written. Once such a commit has been
     /// validated, the partition's offset must not be reported as stable.
     in_flight: BTreeMap<NamedPartition, u32>,
+    /// The sequence number of each commit outside a transaction that is still being written, and
+    /// the bytes that it adds. The oldest is first.
+    commits: VecDeque<(u64, usize)>,
+    /// The sequence number of the newest commit outside a transaction.
+    last_commit: u64,
+    /// The sum of the bytes in `commits`.
+    reserved_bytes: usize,
+    /// Whether some committed offsets may have no topic id.
+    lacks_topic_ids: bool,
     /// The number of offset records applied so far, used as a sequence number.
     written: u64,
     /// An estimate of the memory of `topics`.
@@ -102,7 +114,10 @@ impl Offsets {
     pub(crate) fn is_empty(&self) -> bool {
         // A transaction stays in `pending` after all its offsets have been deleted.
         let has_pending = self.pending.values().any(|it| !it.is_empty());
-        self.topics.is_empty() && !has_pending && self.in_flight.is_empty()
+        self.topics.is_empty()
+            && !has_pending
+            && self.in_flight.is_empty()
+            && self.commits.is_empty()
     }
 
     /// Sets a committed offset, or deletes it if `committed` is `None`.
@@ -122,6 +137,36 @@ impl Offsets {
             self.orders.insert(partition, self.written);
         }
         self.put(topic, partition, committed);
+    }
+
+    /// The sequence number that [`Self::begin_commit`] returns next.
+    pub(super) const fn next_commit(&self) -> u64 {
+        self.last_commit + 1
+    }
+
+    /// Records that a commit outside a transaction is being written, and returns its sequence
+    /// number for [`Self::end_commit`]. The caller has stored that number in the offsets that the
+    /// commit replaces.
+    pub(super) fn begin_commit(&mut self, added_bytes: usize) -> u64 {
+        self.last_commit += 1;
+        self.reserved_bytes += added_bytes;
+        self.commits.push_back((self.last_commit, added_bytes));
+        self.last_commit
+    }
+
+    /// Records that the write of a commit has completed or failed.
+    pub(super) fn end_commit(&mut self, sequence: u64) {
+        // Writes end in order, unless the writer rejects the newest one immediately.
+        let is_oldest = self.commits.front().is_some_and(|it| it.0 == sequence);
+        let ended = if is_oldest { self.commits.pop_front() } else { self.commits.pop_back() };
+        debug_assert_eq!(ended.map(|it| it.0), Some(sequence), "a commit ended out of order");
+        self.reserved_bytes -= ended.map_or(0, |it| it.1);
+    }
+
+    /// Whether a commit that is still being written may replace `committed`. A tombstone would
+    /// follow that commit in the log, and erase it.
+    pub(super) fn may_be_replaced(&self, committed: &OffsetAndMetadata) -> bool {
+        self.commits.front().is_some_and(|(oldest, _)| *oldest <= committed.last_commit)
     }
 
     /// Records that a transactional offset is being written. [`Self::end_write`] must follow.
@@ -168,6 +213,14 @@ impl Offsets {
         }
     }
 
+    /// Forgets the order of the writes that precede all offsets of the open transactions. Without
+    /// this, a group whose transactions always overlap would remember every partition for ever.
+    pub(super) fn forget_old_orders(&mut self) {
+        let pending = self.pending.values().flat_map(BTreeMap::values);
+        let oldest = pending.map(|it| it.order).min().unwrap_or(u64::MAX);
+        self.orders.retain(|_, order| *order > oldest);
+    }
+
     /// Whether an open transaction may still change the partition's offset.
     pub(crate) fn is_pending(&self, partition: &NamedPartition) -> bool {
         self.in_flight.contains_key(partition)
@@ -180,21 +233,50 @@ impl Offsets {
         self.pending.values().flat_map(BTreeMap::keys).chain(self.in_flight.keys())
     }
 
-    /// The partitions with a committed or pending offset that `matches`, given the topic's name.
-    pub(crate) fn matching(
+    /// Makes the offsets without a topic id stale if their topic `is_deleted`. They would otherwise
+    /// apply to a new topic with the same name.
+    pub(super) fn mark_deleted(&mut self, is_deleted: impl Fn(&str) -> bool) {
+        if !self.lacks_topic_ids {
+            return;
+        }
+        for (_, partitions) in self.topics.iter_mut().filter(|(name, _)| is_deleted(name)) {
+            for committed in partitions.values_mut() {
+                committed.topic_id.get_or_insert(TopicId::ZERO);
+            }
+        }
+    }
+
+    /// Returns up to `max` partitions whose committed and pending offsets all belong to a deleted
+    /// topic, and for which no commit is being written. `current` returns a topic's present id.
+    pub(super) fn stale(
         &self,
-        matches: impl Fn(&str, &OffsetAndMetadata) -> bool,
-    ) -> BTreeSet<NamedPartition> {
-        let pending = self.pending.values().flatten();
-        let pending = pending.map(|(partition, written)| (partition.clone(), &written.committed));
-        let found =
-            self.partitions().chain(pending).filter(|(partition, it)| matches(&partition.0, it));
-        found.map(|(partition, _)| partition).collect()
+        current: impl Fn(&str) -> Option<TopicId>,
+        max: usize,
+    ) -> Vec<NamedPartition> {
+        let (mut stale, mut in_use) = (BTreeSet::new(), BTreeSet::from_iter(self.in_flight.keys()));
+        for (partition, written) in self.pending.values().flatten() {
+            let id = current(&partition.0);
+            if !written.committed.is_stale(id) {
+                in_use.insert(partition);
+            } else if self.commits.is_empty() && self.get(&partition.0, partition.1).is_none() {
+                stale.insert(partition.clone());
+            }
+        }
+        let committed = self.topics.iter().flat_map(|(topic, partitions)| {
+            let id = current(topic);
+            let is_due = move |it: &OffsetAndMetadata| it.is_stale(id) && !self.may_be_replaced(it);
+            let due = partitions.iter().filter(move |(_, it)| is_due(it));
+            due.map(|(index, _)| (Rc::clone(topic), *index))
+        });
+        committed.chain(stale).filter(|it| !in_use.contains(it)).take(max).collect()
     }
 
     fn put(&mut self, topic: &str, partition: i32, committed: Option<OffsetAndMetadata>) {
         let replaced = match committed {
-            Some(committed) => {
+            Some(mut committed) => {
+                // Any of the commits that are still being written may be for this partition.
+                committed.last_commit = self.last_commit;
+                self.lacks_topic_ids |= committed.topic_id.is_none();
                 self.committed_bytes += committed.bytes();
                 if let Some(partitions) = self.topics.get_mut(topic) {
                     partitions.insert(partition, committed)
@@ -227,9 +309,17 @@ impl Offsets {
         self.pending_bytes
     }
 
-    /// Returns the committed offsets of a topic, by partition index.
-    pub(super) fn of_topic(&self, topic: &str) -> Option<&BTreeMap<i32, OffsetAndMetadata>> {
-        self.topics.get(topic)
+    /// An estimate of the memory that the commits being written will add, in bytes.
+    pub(super) const fn reserved_bytes(&self) -> usize {
+        self.reserved_bytes
+    }
+
+    /// Returns the committed offsets of a topic, by partition index. Their size must not change.
+    pub(super) fn of_topic(
+        &mut self,
+        topic: &str,
+    ) -> Option<&mut BTreeMap<i32, OffsetAndMetadata>> {
+        self.topics.get_mut(topic)
     }
 
     /// Returns the committed offset of a partition.
@@ -275,5 +365,47 @@ mod tests {
         offsets.set("t", 0, None);
         offsets.set("t", 1, None);
         assert_eq!(sizes(&offsets), [0, 0]);
+    }
+
+    fn of_topic(id: Option<u8>) -> OffsetAndMetadata {
+        OffsetAndMetadata::of(&OffsetCommitValue::default(), id.map(|it| TopicId::new([it; 16])))
+    }
+
+    #[test]
+    fn a_partition_is_stale_only_if_no_offset_of_the_new_topic_would_be_erased() {
+        let (old, new) = (|| of_topic(Some(1)), || of_topic(Some(2)));
+        let stale = |offsets: &Offsets| {
+            offsets.stale(|_| new().topic_id, 9).iter().map(|it| it.1).collect::<Vec<_>>()
+        };
+        let mut offsets = Offsets::default();
+        for (index, committed) in (0..).zip([old(), old(), old(), new(), of_topic(None)]) {
+            offsets.set("t", index, Some(committed));
+        }
+        for (index, pending) in [(1, new()), (3, old()), (5, old())] {
+            offsets.set_pending(1, (Rc::from("t"), index), pending);
+        }
+        offsets.begin_write(&(Rc::from("t"), 2));
+        assert_eq!(stale(&offsets), [0, 5]);
+        offsets.mark_deleted(|name| name == "t");
+        assert_eq!(stale(&offsets), [0, 4, 5]);
+
+        let sequence = offsets.begin_commit(0);
+        offsets.of_topic("t").unwrap().get_mut(&0).unwrap().last_commit = sequence;
+        assert_eq!(stale(&offsets), [4]);
+    }
+
+    #[test]
+    fn overlapping_transactions_do_not_accumulate_orders() {
+        let mut offsets = Offsets::default();
+        for producer in 1..100 {
+            offsets.set_pending(producer, (Rc::from("t"), producer as i32), of_topic(Some(1)));
+            offsets.end_transaction(producer - 1, true);
+        }
+        let newer = OffsetAndMetadata { offset: 7, ..of_topic(Some(1)) };
+        offsets.set("t", 99, Some(newer));
+        offsets.forget_old_orders();
+        assert_eq!(offsets.orders.len(), 1);
+        offsets.end_transaction(99, true);
+        assert_eq!(offsets.get("t", 99).unwrap().offset, 7);
     }
 }

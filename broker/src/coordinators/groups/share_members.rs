@@ -126,7 +126,7 @@ fn submit_heartbeat(
         group: &group,
         member: &heartbeat.member_id,
         epoch: heartbeat.epoch,
-        is_static: false,
+        instance: None,
         bytes: heartbeat.bytes(),
     };
     memory::admit_member(shard, context, &request)?;
@@ -139,7 +139,7 @@ fn submit_heartbeat(
     });
     submitted.map_err(|code| GroupError { code, message: "There is no such share group." })?;
     if subscribes {
-        memory::measure_group(context, &group);
+        memory::measure_group(shard, context, &group);
     }
     Ok(response)
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use protocol::ErrorCode;
 use protocol::kafka::group_log::GroupKey;
-use runtime::sync::{OneshotReceiver, OneshotSender, oneshot};
+use runtime::sync::{Notify, OneshotReceiver, OneshotSender, oneshot};
 use runtime::{Map, Nanos};
 use storage::TransactionEnd;
 
@@ -41,7 +41,9 @@ pub(crate) type OffsetChange = (Rc<str>, i32, Option<OffsetAndMetadata>);
 
 /// The action to perform once a write has been committed or has failed.
 pub(crate) enum Completion {
-    /// Apply these offset commits and deletions.
+    /// Apply the commit that has this sequence number in its group.
+    Commit { group: Rc<str>, sequence: u64, changes: Vec<OffsetChange>, done: WriteNotifier },
+    /// Apply these deletions of offsets.
     Offsets { group: Rc<str>, changes: Vec<OffsetChange>, done: Option<WriteNotifier> },
     /// Store these offsets as pending until the producer's transaction commits.
     Pending {
@@ -69,8 +71,6 @@ pub(crate) struct Group {
     /// The group's offset commit rate quota, created at the first commit.
     pub(crate) commit_quota: Option<Quota>,
     pub(super) rebalances: RebalanceLog,
-    /// The number of commits outside transactions whose write has not completed.
-    pub(super) commits_in_flight: usize,
     /// Held by a [`super::ShareGroupLock`], or while a group of another type is deleted in steps.
     pub(super) lock: Weak<()>,
     pub(super) size: super::memory::GroupSize,
@@ -86,7 +86,6 @@ impl Group {
             timer: Timer::NONE,
             commit_quota: None,
             rebalances: RebalanceLog::default(),
-            commits_in_flight: 0,
             lock: Weak::new(),
             size: super::memory::GroupSize::default(),
         }
@@ -115,6 +114,10 @@ pub(crate) struct GroupMetadataManager {
     pub(crate) groups: RefCell<BTreeMap<Rc<str>, Group>>,
     /// The sum of the groups' last measurements.
     pub(super) bytes: Cell<usize>,
+    /// Whether topics may have been deleted since their offsets were last searched for.
+    pub(super) has_deleted_topics: Cell<bool>,
+    /// Notified when `has_deleted_topics` is set.
+    pub(super) topics_deleted: Notify,
     /// For each producer with an open transaction, the groups in which it has pending offsets.
     in_transaction: RefCell<BTreeMap<i64, BTreeSet<Rc<str>>>>,
     waiting: RefCell<Map<WaiterId, Responder>>,
@@ -130,6 +133,9 @@ impl GroupMetadataManager {
             settings: Rc::clone(settings),
             groups: RefCell::default(),
             bytes: Cell::new(0),
+            // Topics may have been deleted while no broker served this partition.
+            has_deleted_topics: Cell::new(true),
+            topics_deleted: Notify::new(),
             in_transaction: RefCell::default(),
             waiting: RefCell::default(),
             next_waiter: Cell::new(0),
@@ -167,15 +173,11 @@ impl StateMachine for GroupMetadataManager {
     fn on_loaded(context: &GroupPartition, shard: &Shard, now: Now) {
         let mut groups = context.machine.groups.borrow_mut();
         load::finish(&mut groups, &context.machine.settings, now);
+        let image = shard.view.image();
         for (id, group) in groups.iter_mut() {
             context.schedule_group(id, group);
+            group.offsets.mark_deleted(|topic| image.topic_id(topic).is_none());
         }
-        drop(groups);
-        // Topics may have been deleted, and created again, while no broker served this partition.
-        let image = shard.view.image();
-        expire::forget_where(context, shard, |topic, offset| {
-            offset.is_stale(image.topic_id(topic))
-        });
     }
 
     fn complete_write(
@@ -538,8 +540,13 @@ impl GroupPartition {
                     })
                 });
             }
+            Completion::Commit { group, sequence, changes, done } => {
+                self.on_offsets_written(&group, Some(sequence), changes, outcome.is_ok());
+                // Sending fails only if the request was cancelled.
+                let _sent = done.send(outcome);
+            }
             Completion::Offsets { group, changes, done } => {
-                self.on_offsets_written(shard, &group, changes, outcome.is_ok());
+                self.on_offsets_written(&group, None, changes, outcome.is_ok());
                 // Sending fails only if the request was cancelled.
                 let _sent = done.map(|done| done.send(outcome));
             }
@@ -562,22 +569,11 @@ impl GroupPartition {
             }
             Completion::Removed { group, partitions, done } => {
                 if outcome.is_ok() {
-                    self.remove_group(&group, &partitions);
+                    expire::on_removed(self, shard, &group, &partitions);
                 }
                 // Sending fails only if the request was cancelled.
                 let _sent = done.map(|done| done.send(outcome));
             }
-        }
-    }
-
-    fn remove_group(&self, id: &Rc<str>, partitions: &[NamedPartition]) {
-        let mut groups = self.machine.groups.borrow_mut();
-        let Some(group) = groups.get_mut(id) else { return };
-        for (topic, partition) in partitions {
-            group.offsets.set(topic, *partition, None);
-        }
-        if group.kind.is_idle() && group.offsets.is_empty() {
-            groups.remove(id);
         }
     }
 

@@ -14,7 +14,7 @@ use super::state::{GroupKind, GroupPartition};
 use super::streams::{
     StreamsGroupConfig, StreamsGroupDescription, StreamsHeartbeat, StreamsHeartbeatResult,
 };
-use super::{memory, migration};
+use super::{ensure_group, memory, migration};
 use crate::coordinators::engine::with_coordinator;
 use crate::shard::limits::{self, Limit};
 use crate::shard::{Shard, settings};
@@ -55,16 +55,20 @@ fn submit_heartbeat(
     heartbeat: StreamsHeartbeat,
 ) -> Result<OneshotReceiver<StreamsHeartbeatResult>, GroupError> {
     if heartbeat.epoch == 0 {
-        migration::ensure_streams_group(shard, context, id)?;
+        ensure_group(shard, context, id)?;
     }
     let request = MemberRequest {
         group: id,
         member: &heartbeat.member_id,
         epoch: heartbeat.epoch,
-        is_static: heartbeat.instance_id.is_some(),
+        instance: heartbeat.instance_id.as_deref(),
         bytes: heartbeat.bytes(),
     };
     memory::admit_member(shard, context, &request)?;
+    // After admission, because the conversion deletes the record that keeps old offsets alive.
+    if heartbeat.epoch == 0 {
+        migration::convert_to_streams(shard, context, id)?;
+    }
     let is_existing_member = heartbeat.epoch > 0;
     let (config, image) = (group_config(shard, id), shard.view.image());
     let (waiter, response) = context.await_streams();

@@ -52,6 +52,8 @@ pub(super) struct OpenTransactions {
     all: OpenCounter,
     /// The number of partitions in all transactions.
     pub(super) partitions: OpenCounter,
+    /// 1 while a transaction is exempt from the limit on `partitions`, and otherwise 0.
+    pub(super) exempt: OpenCounter,
     users: RefCell<BTreeMap<String, OpenCounter>>,
 }
 

@@ -69,6 +69,8 @@ struct Entry {
     _slots: Counted,
     /// The transaction's partitions, as part of the shard's total.
     partitions: Option<Counted>,
+    /// Held by the one transaction of the shard that may exceed the limit on partitions.
+    exemption: Option<Counted>,
 }
 
 /// How much an id counts against `transactional-ids-max`. A long one counts several times, so that
@@ -87,6 +89,7 @@ impl Entry {
             open: None,
             _slots: slots,
             partitions: None,
+            exemption: None,
         }
     }
 }
@@ -248,7 +251,9 @@ impl StateMachine for TransactionStateManager {
     fn close(&self) {
         // Dropping the senders fails the pending requests with `NotCoordinator`.
         self.waiting.borrow_mut().clear();
-        self.ids.borrow_mut().values_mut().for_each(|it| (it.open, it.partitions) = (None, None));
+        for entry in self.ids.borrow_mut().values_mut() {
+            (entry.open, entry.partitions, entry.exemption) = (None, None, None);
+        }
         self.has_ended.notify_all();
     }
 }
@@ -325,26 +330,37 @@ impl TransactionPartition {
     }
 
     /// Whether adding `added` to a transaction would exceed the limit on the partitions of all
-    /// transactions of the shard. A transaction that is alone never does, because waiting would not
-    /// help it. Nor does a producer that fails validation, so that it gets that error.
+    /// transactions of the shard. One transaction at a time is exempt, so that growing transactions
+    /// do not wait for each other. So is a producer that fails validation, to get that error.
     pub(crate) fn has_too_many_partitions(
         &self,
         shard: &Shard,
         (id, producer): (&str, ProducerIdAndEpoch),
         added: &[NamedPartition],
     ) -> bool {
-        let max = self.machine.settings.open_max.saturating_mul(PARTITIONS_PER_TRANSACTION);
-        let all = shard.transactions.open.partitions.get();
+        let (open, max) = (&shard.transactions.open, self.partitions_max());
+        let all = open.partitions.get();
         let exceeds = |it: &Transaction| {
             let known = &it.metadata().partitions;
             let new = added.iter().filter(|partition| !known.contains(*partition)).count();
             new > 0
                 && all + new > max
                 && known.len() + new > PARTITIONS_PER_TRANSACTION
-                && all > known.len()
                 && it.verify(producer, &[]).is_ok()
         };
-        all + added.len() > max && self.machine.inspect(id, exceeds).unwrap_or(false)
+        all + added.len() > max
+            && open.exempt.get() > 0
+            && self
+                .machine
+                .ids
+                .borrow()
+                .get(id)
+                .is_some_and(|it| it.exemption.is_none() && exceeds(&it.transaction))
+    }
+
+    /// The limit on the partitions of all open transactions of the shard.
+    fn partitions_max(&self) -> usize {
+        self.machine.settings.open_max.saturating_mul(PARTITIONS_PER_TRANSACTION)
     }
 
     /// Runs `work` on the state machine of `id` and performs the resulting actions. Returns `None`
@@ -366,7 +382,16 @@ impl TransactionPartition {
                 entry.open = is_open.then(|| shard.transactions.open.open(entry.user.as_ref()));
             }
             let partitions = entry.transaction.metadata().partitions.len();
-            entry.partitions = is_open.then(|| shard.transactions.open.partitions.add(partitions));
+            let open = &shard.transactions.open;
+            entry.partitions = is_open.then(|| open.partitions.add(partitions));
+            if !is_open {
+                entry.exemption = None;
+            } else if partitions > PARTITIONS_PER_TRANSACTION
+                && open.partitions.get() > self.partitions_max()
+                && open.exempt.get() == 0
+            {
+                entry.exemption = Some(open.exempt.add(1));
+            }
             if entry.transaction.is_settled()
                 && let Some(settled) = entry.settled.take()
             {

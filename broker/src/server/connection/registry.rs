@@ -1,6 +1,7 @@
 //! Tracks a shard's connections and closes those that are idle or too slow.
 
 use std::cell::{Cell, OnceCell, RefCell};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::Hash;
 use std::net::{IpAddr, Shutdown, SocketAddr};
@@ -37,6 +38,36 @@ const UNAUTHENTICATED_DIVISOR: usize = 4;
 /// How many responses whose size depends on the broker's state a shard builds at a time for one IP
 /// address. Building one takes several steps, during which it holds its memory.
 const LISTINGS_PER_ADDRESS: u64 = 4;
+/// A connection with unsent responses that has made no progress for this long is not being read.
+const STALLED_AFTER: Duration = Duration::from_secs(5);
+
+/// A connection's large responses that have not been sent.
+#[derive(Debug, Clone, Copy)]
+struct Unsent {
+    /// Their memory, without fetched records.
+    bytes: usize,
+    /// When `bytes` was last 0.
+    since: Nanos,
+    /// When the connection last sent data, or `since` if that is later.
+    progress: Nanos,
+}
+
+/// Returns the indexes of `connections` in the order in which to close them when unsent responses
+/// take too much memory. Stalled ones come first, the longest stalled first. Then come those of the
+/// address with the most memory, the newest first, so that transfers that are under way can finish.
+fn eviction_order(connections: &[(IpAddr, Unsent)], now: Nanos) -> Vec<usize> {
+    let mut totals: BTreeMap<IpAddr, usize> = BTreeMap::new();
+    for (ip, unsent) in connections {
+        *totals.entry(*ip).or_default() += unsent.bytes;
+    }
+    let mut order: Vec<usize> = (0..connections.len()).collect();
+    order.sort_by_cached_key(|index| {
+        let (ip, unsent) = &connections[*index];
+        let stalled = Some(now.since(unsent.progress)).filter(|it| *it >= STALLED_AFTER);
+        Reverse((stalled, totals[ip], unsent.since))
+    });
+    order
+}
 
 /// Chooses the unauthenticated connection to close. Among the 32 oldest, finds the IP address with
 /// the most connections and returns its oldest, so that a flood from one address does not evict
@@ -44,7 +75,7 @@ const LISTINGS_PER_ADDRESS: u64 = 4;
 fn connection_to_evict(unauthenticated: &BTreeMap<u64, IpAddr>) -> Option<u64> {
     let oldest = || unauthenticated.iter().take(32);
     let count = |ip| oldest().filter(|(_, other)| *other == ip).count();
-    oldest().min_by_key(|(_, ip)| std::cmp::Reverse(count(*ip))).map(|(id, _)| *id)
+    oldest().min_by_key(|(_, ip)| Reverse(count(*ip))).map(|(id, _)| *id)
 }
 
 /// The connections of one shard.
@@ -55,7 +86,7 @@ pub(crate) struct ConnectionRegistry {
     next_id: Cell<u64>,
     /// The semaphores of [`Self::listings_of`] that were used since the last sweep.
     listings: RefCell<BTreeMap<(IpAddr, bool), Semaphore>>,
-    /// The sum of [`Entry::unsent_bytes`].
+    /// The sum of the bytes in [`Entry::unsent`].
     unsent_bytes: Cell<usize>,
     /// The SCRAM credentials that the sessions were last checked against.
     credentials: RefCell<Rc<ScramCredentials>>,
@@ -78,8 +109,7 @@ struct Entry {
     unauthenticated_since: Cell<Option<Nanos>>,
     /// The connection's SASL session, if the listener requires SASL.
     sasl_session: OnceCell<Rc<SaslSession>>,
-    /// The memory of the large responses that have not been sent, without fetched records.
-    unsent_bytes: Cell<usize>,
+    unsent: Cell<Unsent>,
 }
 
 /// A connection's entry in the registry, removed on drop.
@@ -141,7 +171,7 @@ impl ConnectionRegistry {
             frame: Cell::new(None),
             unauthenticated_since: Cell::new(is_unauthenticated.then(|| shard.world.now())),
             sasl_session: OnceCell::new(),
-            unsent_bytes: Cell::new(0),
+            unsent: Cell::new(Unsent { bytes: 0, since: Nanos::ZERO, progress: Nanos::ZERO }),
         });
         if is_unauthenticated {
             self.track_unauthenticated(shard, id, ip);
@@ -190,7 +220,8 @@ impl ConnectionRegistry {
     }
 
     fn set_unsent_bytes(&self, entry: &Entry, bytes: usize) {
-        self.unsent_bytes.set(self.unsent_bytes.get() - entry.unsent_bytes.replace(bytes) + bytes);
+        let before = entry.unsent.replace(Unsent { bytes, ..entry.unsent.get() });
+        self.unsent_bytes.set(self.unsent_bytes.get() - before.bytes + bytes);
     }
 
     /// Waits until all connections have closed.
@@ -318,29 +349,46 @@ impl ConnectionHandle {
     }
 
     /// Counts a large response until it is sent. While those of the other connections exceed
-    /// `response-memory-bytes`, closes the one among them that has been inactive for longest.
+    /// `response-memory-bytes`, closes them in the [`eviction_order`].
     #[cold]
     pub(crate) fn add_unsent(&self, bytes: usize) {
         let (shard, registry) = (&self.shard, &self.shard.network.connections);
-        registry.set_unsent_bytes(&self.entry, self.entry.unsent_bytes.get() + bytes);
+        let now = shard.world.now();
+        if !self.has_unsent() {
+            self.entry.unsent.set(Unsent { bytes: 0, since: now, progress: now });
+        }
+        let own = self.entry.unsent.get().bytes + bytes;
+        registry.set_unsent_bytes(&self.entry, own);
+        let is_full = || registry.unsent_bytes() - own > shard.config.limits.response_memory_bytes;
+        if !is_full() {
+            return;
+        }
         let entries = registry.entries.borrow();
-        let max = shard.config.limits.response_memory_bytes;
-        while registry.unsent_bytes() - self.entry.unsent_bytes.get() > max {
-            let others =
-                entries.iter().filter(|(id, it)| **id != self.id && it.unsent_bytes.get() > 0);
-            let slowest = others.min_by_key(|(id, it)| (it.stats.last_activity.get(), **id));
-            let Some((_, slowest)) = slowest else { break };
+        let others = entries.iter().filter(|(id, it)| **id != self.id && it.unsent.get().bytes > 0);
+        let (others, unsent): (Vec<_>, Vec<_>) =
+            others.map(|(_, it)| (it, (it.stats.peer.ip(), it.unsent.get()))).unzip();
+        for index in eviction_order(&unsent, now).into_iter().take_while(|_| is_full()) {
+            let evicted = others[index];
             limits::reached(shard, Limit::ResponseMemory);
-            registry.set_unsent_bytes(slowest, 0);
-            slowest.close("its unread responses took memory that other connections needed");
+            registry.set_unsent_bytes(evicted, 0);
+            evicted.close("its unread responses took memory that other connections needed");
         }
     }
 
-    /// Records that the connection's unsent responses now have at most `bytes`.
+    /// Whether the connection has responses that count against `response-memory-bytes`.
     #[inline]
-    pub(crate) fn limit_unsent(&self, bytes: usize) {
-        if self.entry.unsent_bytes.get() > bytes {
-            self.shard.network.connections.set_unsent_bytes(&self.entry, bytes);
+    pub(crate) fn has_unsent(&self) -> bool {
+        self.entry.unsent.get().bytes > 0
+    }
+
+    /// Records that data was sent, which completed responses that counted with `bytes`.
+    #[inline]
+    pub(crate) fn on_progress(&self, bytes: usize, now: Nanos) {
+        if self.has_unsent() {
+            let unsent = Unsent { progress: now, ..self.entry.unsent.get() };
+            self.entry.unsent.set(unsent);
+            let left = unsent.bytes.saturating_sub(bytes);
+            self.shard.network.connections.set_unsent_bytes(&self.entry, left);
         }
     }
 
@@ -386,7 +434,7 @@ impl ConnectionHandle {
 impl Drop for ConnectionHandle {
     fn drop(&mut self) {
         let registry = &self.shard.network.connections;
-        self.limit_unsent(0);
+        self.shard.network.connections.set_unsent_bytes(&self.entry, 0);
         registry.leave(self.id, self.ip);
         if self.entry.stats.close(self.shard.world.now()) {
             let mut closed = registry.closed.borrow_mut();
@@ -408,5 +456,24 @@ mod tests {
         };
         assert_eq!(evicted(&[1, 2, 3]), Some(0));
         assert_eq!(evicted(&[1, 2, 3, 2]), Some(1));
+    }
+
+    #[test]
+    fn stalled_responses_are_evicted_first_and_advanced_transfers_last() {
+        let at = |seconds| Nanos::ZERO + Duration::from_secs(seconds);
+        let connection = |host, bytes, since, progress| {
+            (
+                IpAddr::from([10, 0, 0, host]),
+                Unsent { bytes, since: at(since), progress: at(progress) },
+            )
+        };
+        let connections = [
+            connection(1, 9, 0, 19),
+            connection(1, 9, 10, 19),
+            connection(2, 5, 19, 19),
+            connection(3, 1, 0, 15),
+            connection(4, 1, 2, 2),
+        ];
+        assert_eq!(eviction_order(&connections, at(20)), [4, 3, 1, 0, 2]);
     }
 }

@@ -68,7 +68,7 @@ impl ResponseTimes {
 pub(crate) struct ConnectionStats {
     /// The connection's number on its shard.
     pub(crate) id: u64,
-    peer: SocketAddr,
+    pub(super) peer: SocketAddr,
     opened: Nanos,
     /// When bytes were last received or sent.
     pub(super) last_activity: Cell<Nanos>,

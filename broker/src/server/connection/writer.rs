@@ -15,11 +15,15 @@ use crate::shard::latency::trace::ApiId;
 /// Maximum number of responses, and of their bytes, sent with one system call.
 const GATHER_RESPONSES: usize = 64;
 const GATHER_BYTES: usize = 1 << 20;
+/// While a connection counts against `response-memory-bytes`, it reports its progress after sending
+/// this many bytes.
+const PROGRESS_BYTES: usize = 512 << 10;
 
 /// A response being sent.
 struct OutgoingResponse {
     response: EncodedResponse,
     bytes: usize,
+    counted_bytes: usize,
     is_commit: bool,
 }
 
@@ -29,9 +33,19 @@ impl Connection {
         while let Some(queued) = self.next_queued().await {
             let bytes = self.gather(queued, &mut ready).await;
             let began = self.shard.world.now();
-            let sent =
-                EncodedResponse::send_all(&mut sender, ready.iter().map(|sent| &sent.response))
-                    .await;
+            let responses = ready.iter().map(|sent| &sent.response);
+            let sent = if bytes > PROGRESS_BYTES && self.registration.has_unsent() {
+                let progress = || self.registration.on_progress(0, self.shard.world.now());
+                let chunks = EncodedResponse::send_in_chunks(
+                    &mut sender,
+                    responses,
+                    PROGRESS_BYTES,
+                    progress,
+                );
+                Box::pin(chunks).await
+            } else {
+                EncodedResponse::send_all(&mut sender, responses).await
+            };
             match sent {
                 Ok(count) => self.registration.on_sent(count),
                 Err(error) => {
@@ -74,11 +88,16 @@ impl Connection {
         let mut bytes = 0;
         let mut next = Some(first);
         while let Some(queued) = next.take() {
-            let QueuedResponse { pending, bytes: queued_bytes } = queued;
+            let QueuedResponse { pending, bytes: queued_bytes, counted_bytes } = queued;
             let is_commit = matches!(pending, PendingResponse::Deferred(_));
             let response = pending.settle(self, Position::Pending(ready.len())).await;
             bytes += response.bytes();
-            ready.push(OutgoingResponse { response, bytes: queued_bytes, is_commit });
+            ready.push(OutgoingResponse {
+                response,
+                bytes: queued_bytes,
+                counted_bytes,
+                is_commit,
+            });
             if ready.len() < GATHER_RESPONSES && bytes < GATHER_BYTES {
                 let mut queue = self.queued.borrow_mut();
                 let at = Position::Pending(ready.len());
@@ -103,7 +122,9 @@ impl Connection {
                 _ => {}
             }
         });
+        let mut counted_bytes = 0;
         for sent in ready.drain(..) {
+            counted_bytes += sent.counted_bytes;
             debug_assert!(
                 self.queued_bytes.get() >= sent.bytes,
                 "more response bytes were sent than were queued"
@@ -111,7 +132,7 @@ impl Connection {
             self.queued_bytes.set(self.queued_bytes.get() - sent.bytes);
             self.commits.set(self.commits.get() - usize::from(sent.is_commit));
         }
-        self.registration.limit_unsent(self.queued_bytes.get());
+        self.registration.on_progress(counted_bytes, now);
         self.registration.touch(now);
         self.changed.notify_all();
     }

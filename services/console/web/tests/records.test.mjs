@@ -172,7 +172,8 @@ test("the newest 50 of an empty topic, and of one with markers and transactions"
     .map((it) => `c${it}`)
     .reverse()
     .slice(0, 50);
-  assert.deepEqual(values(await read("tx")), newest);
+  // A commit is acknowledged before its marker is written, and the records are hidden until then.
+  await eventually(async () => assert.deepEqual(values(await read("tx")), newest));
 
   const producer = dev.spawn(["produce", "tx", "--transactional-id", "open"]);
   producer.stdin.write(lines("a", 300));

@@ -155,6 +155,20 @@ fn task_count_is_limited_to_what_fits_a_record() {
     assert_eq!(summary(1_001), (false, Some(StatusCode::IncorrectlyPartitionedTopics)));
 }
 
+#[test]
+fn source_partitions_are_limited_to_8_mib_with_their_topic_names() {
+    // Each task reads 64 partitions, and each of those counts as 128 bytes.
+    let names: Vec<String> = (0..64).map(|number| format!("{number:096}")).collect();
+    let status = |tasks| {
+        let topics: Vec<(&str, u32)> = names.iter().map(|name| (&**name, tasks)).collect();
+        let mut spec = copy();
+        spec.subtopologies[0].source_topics = names.iter().map(String::as_str).collect();
+        lay_out(spec, &topics).status.map(|it| it.code)
+    };
+    assert_eq!(status(1_024), None);
+    assert_eq!(status(1_025), Some(StatusCode::IncorrectlyPartitionedTopics));
+}
+
 /// Topic metadata that counts lookups.
 struct CountingTopics {
     world: TestTopics,
