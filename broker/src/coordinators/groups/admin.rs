@@ -127,7 +127,7 @@ pub(crate) async fn delete(shard: &Rc<Shard>, group: &str) -> Result<(), ErrorCo
                 if !group.kind.is_idle() || matches!(group.kind, GroupKind::Share(_)) != is_share {
                     return Err(ErrorCode::NonEmptyGroup);
                 }
-                group.offsets.partitions().map(|it| it.0).take(per_step).collect()
+                group.offsets.partitions_in_log().take(per_step).collect()
             };
             if partitions.len() < per_step {
                 break;

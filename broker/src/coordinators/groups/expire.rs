@@ -21,6 +21,8 @@ use crate::shard::Shard;
 
 /// How long a group with no members and no offsets is kept, in case its members rejoin.
 const EMPTY_GROUP_RETENTION: Duration = Duration::from_secs(60);
+/// The pause before the offsets of deleted topics are searched for again.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Even with the longest group id, a batch of this many tombstones fits into a replication frame.
 const TOMBSTONES_PER_WRITE: usize = 256;
 
@@ -31,7 +33,7 @@ pub(super) async fn run(context: &GroupPartition, shard: &Rc<Shard>) {
     let (check_interval, per_step) =
         (machine.settings.retention_check_interval, shard.config.tuning.offsets_per_step);
     let retention_ms = i64::try_from(machine.settings.retention.as_millis()).unwrap_or(i64::MAX);
-    let mut checked = world.now();
+    let (mut checked, mut must_retry) = (world.now(), false);
     memory::measure(shard, context).await;
     while !context.is_closed() && !world.is_stopping() {
         if world.now().since(checked) >= check_interval {
@@ -40,36 +42,41 @@ pub(super) async fn run(context: &GroupPartition, shard: &Rc<Shard>) {
                 |group: &Group| expired_offsets(group, world.wall_ms(), retention_ms, per_step);
             delete_in_steps(context, shard, "expired", expired).await;
             // A commit may have raced with the deletion of its topic, or a tombstone failed.
-            machine.has_deleted_topics.set(true);
+            must_retry = true;
         }
-        if machine.has_deleted_topics.take() {
+        let has_deleted_topics = machine.has_deleted_topics.take();
+        if has_deleted_topics || must_retry {
             let stale = |group: &Group| {
                 let image = shard.view.image();
                 group.offsets.stale(|topic| image.topic_id(topic), per_step)
             };
-            delete_in_steps(context, shard, "topic deleted", stale).await;
+            // A write may fail, and the first pass skips the offsets that have a commit in flight.
+            let has_found = delete_in_steps(context, shard, "topic deleted", stale).await;
+            must_retry = has_found || has_deleted_topics;
         }
         remove_idle_groups(context, shard);
         memory::measure(shard, context).await;
         if !machine.has_deleted_topics.get() {
             // Closing the partition does not interrupt the wait.
             let woken = or(machine.topics_deleted.notified(), world.stopping());
-            let _elapsed = world.timeout(check_interval.min(EMPTY_GROUP_RETENTION), woken).await;
+            let wait = if must_retry { RETRY_DELAY } else { EMPTY_GROUP_RETENTION };
+            let _elapsed = world.timeout(check_interval.min(wait), woken).await;
         }
     }
 }
 
 /// Deletes the offsets that `select` returns for each group, which are at most `offsets_per_step`.
-/// It waits for the writes after that many, so that commits still fit into the write queue.
+/// It waits for the writes after that many, so that commits still fit into the write queue. Returns
+/// whether it found any.
 async fn delete_in_steps(
     context: &GroupPartition,
     shard: &Shard,
     reason: &str,
     select: impl Fn(&Group) -> Vec<NamedPartition>,
-) {
+) -> bool {
     let groups = &context.machine.groups;
     let ids: Vec<Rc<str>> = groups.borrow().keys().cloned().collect();
-    let mut queued = 0;
+    let (mut queued, mut has_found) = (0, false);
     for id in ids {
         shard.world.yield_if_needed().await;
         // The offsets are selected again for each step, because a client may commit in between.
@@ -79,7 +86,7 @@ async fn delete_in_steps(
                 break;
             }
             tracing::info!(group = &*id, offsets = partitions.len(), reason, "removing offsets");
-            queued += partitions.len();
+            (queued, has_found) = (queued + partitions.len(), true);
             if queued < shard.config.tuning.offsets_per_step {
                 for chunk in partitions.chunks(TOMBSTONES_PER_WRITE) {
                     tombstone_offsets(context, shard, &id, chunk.to_vec(), None);
@@ -89,10 +96,11 @@ async fn delete_in_steps(
             queued = 0;
             if let Err(code) = delete_offsets(context, shard, &id, &partitions).await {
                 tracing::warn!(%code, reason, "cannot remove offsets; the next check tries again");
-                return;
+                return true;
             }
         }
     }
+    has_found
 }
 
 /// Returns up to `max` partitions whose committed offsets have expired (KIP-211).
@@ -123,7 +131,8 @@ fn expired_offsets(
         }
         GroupKind::Streams(streams) => {
             let due = |topic: &str, committed: &OffsetAndMetadata| {
-                let used_ms = match streams.is_idle() {
+                // It has no members even while the removal of the last one is being written.
+                let used_ms = match streams.client_ids().len() == 0 {
                     true => committed.commit_ms.max(streams.empty_since_ms()),
                     false => committed.commit_ms,
                 };
@@ -200,7 +209,7 @@ pub(super) fn remove(
     let group = groups.get(id);
     let partitions = group.into_iter().flat_map(|group| {
         let pending = group.offsets.pending_partitions().cloned();
-        group.offsets.partitions().map(|(partition, _)| partition).chain(pending)
+        group.offsets.partitions_in_log().chain(pending)
     });
     let partitions: BTreeSet<NamedPartition> = partitions.collect();
     let partitions = Vec::from_iter(partitions);
@@ -293,6 +302,9 @@ pub(super) fn on_topics_deleted(context: &GroupPartition, names: &BTreeSet<&str>
     for group in context.machine.groups.borrow_mut().values_mut() {
         group.offsets.mark_deleted(|topic| names.contains(topic));
     }
+    if let Some(deleted) = &mut *context.machine.deleted_while_loading.borrow_mut() {
+        deleted.extend(names.iter().map(|name| Rc::from(*name)));
+    }
     context.machine.has_deleted_topics.set(true);
     context.machine.topics_deleted.notify_all();
 }
@@ -301,10 +313,14 @@ pub(super) fn on_topics_deleted(context: &GroupPartition, names: &BTreeSet<&str>
 mod tests {
     use std::time::Duration;
 
-    use protocol::kafka::group_log::{GroupMetadataValue, MemberMetadata};
+    use protocol::kafka::group_log::{
+        GroupMetadataValue, GroupValue, MemberMetadata, StreamsGroupTargetAssignmentMemberValue,
+        StreamsKey,
+    };
     use runtime::Nanos;
 
     use super::super::classic::{ClassicGroup, ClassicGroupConfig};
+    use super::super::streams::StreamsGroup;
     use super::*;
     use crate::coordinators::engine::Now;
 
@@ -359,6 +375,22 @@ mod tests {
         assert_eq!(expired_topics(&group, 20), ["t", "u"], "the second commit may be for `new`");
         group.offsets.end_commit(second);
         assert_eq!(expired_topics(&group, 20), ["new", "t", "u"]);
+    }
+
+    #[test]
+    fn a_streams_group_counts_as_empty_while_that_is_being_written() {
+        // Loading drops a member that has only an assignment, and the next tick writes that.
+        let now = Now { at: Nanos::ZERO, wall_ms: 19 * DAY_MS };
+        let (mut streams, mut value) = (StreamsGroup::new(Rc::from("g"), now), Vec::new());
+        StreamsGroupTargetAssignmentMemberValue::default().write(&mut value).unwrap();
+        streams.replay(StreamsKey::TargetMember("m"), Some(&value)).unwrap();
+        streams.finish_replay(now, Duration::ZERO);
+        streams.tick(now, &mut Vec::new());
+        assert!(!streams.is_idle());
+        let mut group = group("", Vec::new());
+        group.kind = GroupKind::Streams(Box::new(streams));
+        assert_eq!(expired_topics(&group, 20), [""; 0]);
+        assert_eq!(expired_topics(&group, 26), ["t", "u"]);
     }
 
     fn expired_topics(group: &Group, day: i64) -> Vec<String> {

@@ -180,20 +180,22 @@ pub(super) fn admit_offsets(
     let Some(group) = groups.get_mut(commit.group.as_str()) else { return Ok(0) };
     let (mut bytes, mut growth, sequence) = (0, 0, group.offsets.next_commit());
     for topic in &commit.topics {
-        let (mut stored, mut is_known) = (group.offsets.of_topic(&topic.topic), false);
+        let (mut stored, mut same_topic) = (group.offsets.of_topic(&topic.topic), 0);
         growth += if stored.is_none() { offsets::topic_bytes(&topic.topic) } else { 0 };
         for (index, _, _, metadata) in &topic.partitions {
             let replaced = stored.as_mut().and_then(|it| it.get_mut(index)).map_or(0, |it| {
                 it.last_commit = sequence;
-                is_known |= it.topic_id == Some(topic.topic_id);
+                same_topic += usize::from(it.topic_id == Some(topic.topic_id));
                 offsets::offset_bytes(&it.metadata)
             });
             bytes += offsets::offset_bytes(metadata);
             growth += offsets::offset_bytes(metadata).saturating_sub(replaced);
         }
-        // The shard that validated the commit may have newer metadata. This one would take the
-        // offsets for those of a deleted topic, and remove them.
-        if !is_known && shard.view.image().topic(topic.topic_id).is_none() {
+        // The commit was validated earlier, or on a shard with other metadata. Offsets of a topic
+        // that this shard does not know would be removed as stale, and could replace valid ones.
+        if same_topic < topic.partitions.len()
+            && shard.view.image().topic_id(&topic.topic) != Some(topic.topic_id)
+        {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
     }

@@ -96,13 +96,16 @@ pub(super) fn ensure_consumer_group(
 /// Converts an empty classic or consumer group to a streams group, so that an application keeps its
 /// committed offsets when it switches protocol. A streams group stays as it is.
 ///
+/// Returns the tombstones of the old group, for [`write_conversion`] after the first heartbeat. If
+/// the log had only those, the offsets would expire like those of a group that never had members.
+///
 /// # Errors
 /// The group is a share group or has members of another protocol.
 pub(super) fn convert_to_streams(
     shard: &Shard,
     context: &GroupPartition,
     id: &str,
-) -> Result<(), GroupError> {
+) -> Result<Records, GroupError> {
     let mut records = Records::default();
     {
         let mut groups = context.machine.groups.borrow_mut();
@@ -110,7 +113,7 @@ pub(super) fn convert_to_streams(
             return Err(ErrorCode::GroupIdNotFound.into());
         };
         match kind {
-            GroupKind::Streams(_) => return Ok(()),
+            GroupKind::Streams(_) => return Ok(records),
             GroupKind::Classic(classic) if classic.is_idle() => {
                 if *recorded {
                     records.tombstone(&GroupKey::Group { group: id }).expect(FITS);
@@ -128,12 +131,16 @@ pub(super) fn convert_to_streams(
         }
         *kind = GroupKind::Streams(Box::new(StreamsGroup::new(Rc::from(id), shard.now())));
     }
-    write_conversion(shard, context, id, records);
-    Ok(())
+    Ok(records)
 }
 
 /// Writes the records with which a group changes its type.
-fn write_conversion(shard: &Shard, context: &GroupPartition, id: &str, records: Records) {
+pub(super) fn write_conversion(
+    shard: &Shard,
+    context: &GroupPartition,
+    id: &str,
+    records: Records,
+) {
     if !records.is_empty() {
         // The outcome can be ignored: if this write fails so do later ones, and later records take
         // precedence.

@@ -372,8 +372,8 @@ pub(crate) async fn delete_offsets(
                 });
                 let topic: Rc<str> = Rc::from(topic.as_str());
                 let known = partitions.iter().filter(|index| {
-                    let is_pending = || pending.contains(&(Rc::clone(&topic), **index));
-                    !in_use && (group.offsets.get(&topic, **index).is_some() || is_pending())
+                    let partition = (Rc::clone(&topic), **index);
+                    !in_use && (group.offsets.is_in_log(&partition) || pending.contains(&partition))
                 });
                 to_delete.extend(known.map(|index| (Rc::clone(&topic), *index)));
             }
@@ -399,9 +399,11 @@ impl GroupPartition {
         if let Some(sequence) = commit {
             group.offsets.end_commit(sequence);
         }
-        if has_succeeded {
-            for (topic, partition, committed) in changes {
+        for (topic, partition, committed) in changes {
+            if has_succeeded {
                 group.offsets.set(&topic, partition, committed);
+            } else if commit.is_some() {
+                group.offsets.add_unconfirmed((topic, partition));
             }
         }
     }

@@ -99,11 +99,14 @@ pub(crate) struct Offsets {
     last_commit: u64,
     /// The sum of the bytes in `commits`.
     reserved_bytes: usize,
-    /// Whether some committed offsets may have no topic id.
+    /// The partitions without an offset whose commit has failed. Its record may be in the log all
+    /// the same, and the next coordinator would load it, so a deletion must include these.
+    unconfirmed: BTreeSet<NamedPartition>,
+    /// Whether some offsets may have no topic id.
     lacks_topic_ids: bool,
     /// The number of offset records applied so far, used as a sequence number.
     written: u64,
-    /// An estimate of the memory of `topics`.
+    /// An estimate of the memory of `topics` and `unconfirmed`.
     committed_bytes: usize,
     /// An estimate of the memory of `pending`.
     pending_bytes: usize,
@@ -163,6 +166,24 @@ impl Offsets {
         self.reserved_bytes -= ended.map_or(0, |it| it.1);
     }
 
+    /// Records that the write of a commit for `partition` has failed.
+    pub(super) fn add_unconfirmed(&mut self, partition: NamedPartition) {
+        let bytes = offset_bytes(&partition.0);
+        if self.get(&partition.0, partition.1).is_none() && self.unconfirmed.insert(partition) {
+            self.committed_bytes += bytes;
+        }
+    }
+
+    /// Whether the log may have a committed offset for `partition`.
+    pub(super) fn is_in_log(&self, partition: &NamedPartition) -> bool {
+        self.get(&partition.0, partition.1).is_some() || self.unconfirmed.contains(partition)
+    }
+
+    /// Iterates over the partitions for which the log may have a committed offset.
+    pub(super) fn partitions_in_log(&self) -> impl Iterator<Item = NamedPartition> {
+        self.partitions().map(|(partition, _)| partition).chain(self.unconfirmed.iter().cloned())
+    }
+
     /// Whether a commit that is still being written may replace `committed`. A tombstone would
     /// follow that commit in the log, and erase it.
     pub(super) fn may_be_replaced(&self, committed: &OffsetAndMetadata) -> bool {
@@ -191,6 +212,7 @@ impl Offsets {
         committed: OffsetAndMetadata,
     ) {
         self.written += 1;
+        self.lacks_topic_ids |= committed.topic_id.is_none();
         let written = PendingOffset { order: self.written, committed };
         self.pending_bytes += written.committed.bytes();
         let replaced = self.pending.entry(producer).or_default().insert(partition, written);
@@ -244,6 +266,10 @@ impl Offsets {
                 committed.topic_id.get_or_insert(TopicId::ZERO);
             }
         }
+        let pending = self.pending.values_mut().flatten();
+        for (_, written) in pending.filter(|((name, _), _)| is_deleted(name)) {
+            written.committed.topic_id.get_or_insert(TopicId::ZERO);
+        }
     }
 
     /// Returns up to `max` partitions whose committed and pending offsets all belong to a deleted
@@ -272,6 +298,9 @@ impl Offsets {
     }
 
     fn put(&mut self, topic: &str, partition: i32, committed: Option<OffsetAndMetadata>) {
+        if !self.unconfirmed.is_empty() && self.unconfirmed.remove(&(Rc::from(topic), partition)) {
+            self.committed_bytes -= offset_bytes(topic);
+        }
         let replaced = match committed {
             Some(mut committed) => {
                 // Any of the commits that are still being written may be for this partition.
@@ -381,17 +410,31 @@ mod tests {
         for (index, committed) in (0..).zip([old(), old(), old(), new(), of_topic(None)]) {
             offsets.set("t", index, Some(committed));
         }
-        for (index, pending) in [(1, new()), (3, old()), (5, old())] {
+        for (index, pending) in [(1, new()), (3, old()), (5, old()), (6, of_topic(None))] {
             offsets.set_pending(1, (Rc::from("t"), index), pending);
         }
         offsets.begin_write(&(Rc::from("t"), 2));
         assert_eq!(stale(&offsets), [0, 5]);
         offsets.mark_deleted(|name| name == "t");
-        assert_eq!(stale(&offsets), [0, 4, 5]);
+        assert_eq!(stale(&offsets), [0, 4, 5, 6]);
 
         let sequence = offsets.begin_commit(0);
         offsets.of_topic("t").unwrap().get_mut(&0).unwrap().last_commit = sequence;
         assert_eq!(stale(&offsets), [4]);
+    }
+
+    #[test]
+    fn a_failed_commit_is_remembered_until_the_next_write_of_its_partition() {
+        let mut offsets = Offsets::default();
+        let in_log =
+            |offsets: &Offsets| offsets.partitions_in_log().map(|it| it.1).collect::<Vec<_>>();
+        offsets.set("t", 0, Some(of_topic(Some(1))));
+        [0, 1, 1, 2].into_iter().for_each(|index| offsets.add_unconfirmed((Rc::from("t"), index)));
+        offsets.set("t", 1, Some(of_topic(Some(1))));
+        assert_eq!(in_log(&offsets), [0, 1, 2]);
+        assert_eq!(offsets.get("t", 2), None);
+        (0..3).for_each(|index| offsets.set("t", index, None));
+        assert_eq!((in_log(&offsets), offsets.committed_bytes()), (vec![], 0));
     }
 
     #[test]

@@ -116,6 +116,8 @@ pub(crate) struct GroupMetadataManager {
     pub(super) bytes: Cell<usize>,
     /// Whether topics may have been deleted since their offsets were last searched for.
     pub(super) has_deleted_topics: Cell<bool>,
+    /// The names of the topics that were deleted during loading. `None` once that has finished.
+    pub(super) deleted_while_loading: RefCell<Option<BTreeSet<Rc<str>>>>,
     /// Notified when `has_deleted_topics` is set.
     pub(super) topics_deleted: Notify,
     /// For each producer with an open transaction, the groups in which it has pending offsets.
@@ -135,6 +137,7 @@ impl GroupMetadataManager {
             bytes: Cell::new(0),
             // Topics may have been deleted while no broker served this partition.
             has_deleted_topics: Cell::new(true),
+            deleted_while_loading: RefCell::new(Some(BTreeSet::new())),
             topics_deleted: Notify::new(),
             in_transaction: RefCell::default(),
             waiting: RefCell::default(),
@@ -174,9 +177,11 @@ impl StateMachine for GroupMetadataManager {
         let mut groups = context.machine.groups.borrow_mut();
         load::finish(&mut groups, &context.machine.settings, now);
         let image = shard.view.image();
+        let deleted = context.machine.deleted_while_loading.take().unwrap_or_default();
+        let is_deleted = |name: &str| deleted.contains(name) || image.topic_id(name).is_none();
         for (id, group) in groups.iter_mut() {
             context.schedule_group(id, group);
-            group.offsets.mark_deleted(|topic| image.topic_id(topic).is_none());
+            group.offsets.mark_deleted(is_deleted);
         }
     }
 

@@ -65,16 +65,16 @@ fn submit_heartbeat(
         bytes: heartbeat.bytes(),
     };
     memory::admit_member(shard, context, &request)?;
-    // After admission, because the conversion deletes the record that keeps old offsets alive.
-    if heartbeat.epoch == 0 {
-        migration::convert_to_streams(shard, context, id)?;
-    }
+    let joins = heartbeat.epoch == 0;
+    let tombstones =
+        joins.then(|| migration::convert_to_streams(shard, context, id)).transpose()?;
     let is_existing_member = heartbeat.epoch > 0;
     let (config, image) = (group_config(shard, id), shard.view.image());
     let (waiter, response) = context.await_streams();
     let submitted = context.with_streams(shard, id, |streams, now, out| {
         streams.heartbeat(now, waiter, heartbeat, (config, image.as_ref()), out);
     });
+    migration::write_conversion(shard, context, id, tombstones.unwrap_or_default());
     submitted.map_err(|code| GroupError {
         // The group was deleted while the member was disconnected. Kafka Streams rejoins on
         // `UnknownMemberId`, but treats other errors as fatal.
