@@ -62,6 +62,7 @@ class Limits(Workload):
                 if not polled.error():
                     self.report.anomaly("group-members-bytes is not enforced", polled.offset())
                     return
-                if "group-members-bytes" in polled.error().str():
+                # librdkafka reports GROUP_MAX_SIZE_REACHED as a fatal error, with only this text.
+                if "maximum size" in polled.error().str():
                     self.report.advance("exceed_members")
                     return

@@ -30,15 +30,18 @@ const GROUPS: u64 = 3;
 const LARGE_BYTES: usize = 3_000;
 /// With this much metadata for each offset, a group exceeds `group-offsets-bytes`.
 const EXCESSIVE_BYTES: usize = 4_000;
+/// This many responses about a large group do not fit into the buffers of a connection.
+const PIPELINED: usize = 40;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 const OFFSETS_FULL: &str = "a commit exceeds group-offsets-bytes";
 const SHARD_FULL: &str = "a commit exceeds group-memory-bytes";
 const MEMBERS_FULL: &str = "a member exceeds group-members-bytes";
+const RESPONSES_FULL: &str = "one of two connections with unsent responses is closed";
 const DELETED_IN_STEPS: &str = "a commit arrives while its group is deleted in steps";
 /// The events that a long run of schedules must reach.
-pub(crate) const LIMIT_MARKS: [&str; 4] =
-    [OFFSETS_FULL, SHARD_FULL, MEMBERS_FULL, DELETED_IN_STEPS];
+pub(crate) const LIMIT_MARKS: [&str; 5] =
+    [OFFSETS_FULL, SHARD_FULL, MEMBERS_FULL, RESPONSES_FULL, DELETED_IN_STEPS];
 
 /// Limits that only this module's client reaches.
 pub(crate) fn low_limits() -> Limits {
@@ -74,20 +77,19 @@ pub(super) async fn run(mut client: Client) {
             3..6 => group.commit_after_expiry().await,
             _ => {
                 let sizes = [0, LARGE_BYTES, LARGE_BYTES, EXCESSIVE_BYTES];
-                group.commit(pick(&mut client.seeded, &sizes), None).await.map(drop)
+                group.commit_and_read(pick(&mut client.seeded, &sizes)).await
             }
         });
-        // Two large responses at once exceed `response-memory-bytes`, which closes a connection.
-        drop(zip(group.check(), group.check()).await);
+        drop(group.check(0).await);
         client.pause(1).await;
     }
 }
 
-/// Panics unless deleting the groups frees their memory. Call it after the client has stopped.
+/// Panics unless deleting all groups frees their memory. Call it after the clients have stopped.
 pub(crate) async fn verify_memory_is_freed(load: &Load, cluster: &Cluster) {
     let (world, admin) = (cluster.world(), Admin::new(cluster));
     let names: Vec<String> = load.model().groups.keys().cloned().collect();
-    for name in names.iter().filter(|it| it.starts_with("limited-")) {
+    for name in &names {
         eventually(world, name, async || match admin.delete_group(name).await {
             Err(ClientError::Rejected { code: ErrorCode::GroupIdNotFound, .. }) => Ok(()),
             result => result,
@@ -169,6 +171,18 @@ impl Group<'_> {
         Ok(result?)
     }
 
+    /// Commits. If that makes the group large, two connections then request its offsets so often
+    /// that they exceed `response-memory-bytes`.
+    async fn commit_and_read(&self, bytes: usize) -> Result<(), ClientError> {
+        if self.commit(bytes, None).await? == ErrorCode::None && bytes > 0 {
+            let (first, second) = zip(self.check(PIPELINED), self.check(PIPELINED)).await;
+            if first.is_ok() != second.is_ok() {
+                self.load.reach(RESPONSES_FULL);
+            }
+        }
+        Ok(())
+    }
+
     /// Replaces offsets that have expired. Their removal must not remove the new ones.
     async fn commit_after_expiry(&self) -> Result<(), ClientError> {
         self.commit(0, Some(1)).await?;
@@ -221,11 +235,14 @@ impl Group<'_> {
         Ok(())
     }
 
-    /// Compares the offset of each partition with the model.
-    async fn check(&self) -> Result<(), ClientError> {
+    /// Compares the offset of each partition with the model, after `extra` identical requests.
+    async fn check(&self, extra: usize) -> Result<(), ClientError> {
         let request = OffsetFetchRequest { group_id: &self.name, ..Default::default() };
         let request = OffsetFetchRequest { topics: None, ..request };
-        let response = self.connect().await?.call(&request, 7, TIMEOUT).await?;
+        let connection = self.connect().await?;
+        let sent = (0..extra).map(|_| connection.send(&request, 7));
+        let _pending = sent.collect::<Result<Vec<_>, _>>()?;
+        let response = connection.call(&request, 7, TIMEOUT).await?;
         let body = response.decode::<OffsetFetchResponse<'_>>()?;
         for index in (0..PARTITIONS).filter(|_| body.error_code == ErrorCode::None) {
             let mut found = body.topics.iter().flat_map(|it| &it.partitions);

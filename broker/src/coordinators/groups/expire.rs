@@ -320,7 +320,7 @@ mod tests {
     use runtime::Nanos;
 
     use super::super::classic::{ClassicGroup, ClassicGroupConfig};
-    use super::super::streams::StreamsGroup;
+    use super::super::streams::{StreamsGroup, StreamsGroupConfig, StreamsHeartbeat};
     use super::*;
     use crate::coordinators::engine::Now;
 
@@ -379,13 +379,36 @@ mod tests {
 
     #[test]
     fn a_streams_group_counts_as_empty_while_that_is_being_written() {
-        // Loading drops a member that has only an assignment, and the next tick writes that.
+        // Loading drops a member that has only an assignment, and the next request writes that.
         let now = Now { at: Nanos::ZERO, wall_ms: 19 * DAY_MS };
         let (mut streams, mut value) = (StreamsGroup::new(Rc::from("g"), now), Vec::new());
         StreamsGroupTargetAssignmentMemberValue::default().write(&mut value).unwrap();
         streams.replay(StreamsKey::TargetMember("m"), Some(&value)).unwrap();
         streams.finish_replay(now, Duration::ZERO);
-        streams.tick(now, &mut Vec::new());
+        let leave = StreamsHeartbeat {
+            member_id: "m".into(),
+            epoch: -1,
+            instance_id: None,
+            rack_id: None,
+            client_id: String::new(),
+            client_host: String::new(),
+            rebalance_timeout: None,
+            topology: None,
+            owned: None,
+            process_id: None,
+            endpoint: None,
+            tags: None,
+            endpoints_epoch: 0,
+            shutdown_application: false,
+        };
+        let config = StreamsGroupConfig {
+            session_timeout: Duration::ZERO,
+            heartbeat_interval: Duration::ZERO,
+            initial_delay: Duration::ZERO,
+            standby_replicas: 0,
+            size_max: 1,
+        };
+        streams.heartbeat(now, 0, leave, (config, &metadata::Image::default()), &mut Vec::new());
         assert!(!streams.is_idle());
         let mut group = group("", Vec::new());
         group.kind = GroupKind::Streams(Box::new(streams));
