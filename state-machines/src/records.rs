@@ -37,6 +37,15 @@ pub struct Records {
 }
 
 impl Records {
+    /// Creates an empty list with memory for `count` records of the usual size.
+    pub fn with_capacity(count: usize) -> Self {
+        Self {
+            bytes: Vec::with_capacity(count * RECORD_BYTES_USUAL),
+            ends: Vec::with_capacity(count),
+            topic_ids: Vec::new(),
+        }
+    }
+
     /// Adds a record. `value` encodes the record's value; `None` adds a tombstone.
     ///
     /// # Errors

@@ -411,7 +411,8 @@ fn empty_group_can_switch_protocol() {
     one.epoch = -1;
     assert_eq!(one.full_heartbeat(&[]).code, ErrorCode::None);
     assert_eq!(join("g", "connect"), ErrorCode::MemberIdRequired);
-    let words = ["Empty", "classic", ""].map(str::to_owned);
+    let protocol_type = if crate::fixture::is_apache_kafka() { "" } else { "consumer" };
+    let words = ["Empty", "classic", protocol_type].map(str::to_owned);
     assert_eq!(list(&mut one.client, "g"), Some(words.into()));
     // Committed offsets are retained.
     assert_eq!(one.fetch(None, -1), Ok(5));

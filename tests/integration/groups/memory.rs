@@ -183,7 +183,7 @@ fn s18_only_existing_members_may_exceed_the_size_of_a_group() {
     if is_apache_kafka() {
         return;
     }
-    // Two members of 10,000 bytes fit. A third would fit into the reserve of a fifth.
+    // Two members of 10,000 bytes fit. A third would fit only the 20 % for existing members.
     let (server, mut client) = start(1, "group-members-bytes = 28000");
     let names: Vec<String> = (0..50).map(|number| format!("{number:0184}")).collect();
     let mut send = |member_id, instance, member_epoch| {
@@ -275,7 +275,7 @@ fn a_group_keeps_its_protocol_type_after_an_incomplete_classic_join() {
     assert_eq!([0, -1].map(|epoch| heartbeat(&mut client, "m", epoch, &["t"])), [OK, OK]);
     let response = client.call(Api::JoinGroup, 5, &join_request("consumer", ""));
     assert_eq!(response.read::<JoinGroupResponse<'_>>().error_code, ErrorCode::MemberIdRequired);
-    // This write follows that of the conversion.
+    // Once this commit is acknowledged, the earlier write of the group is durable too.
     assert_eq!(commit(&mut client, "other", 0..1, 0), OK);
     server.kill_and_restart();
     let mut client = server.connect();

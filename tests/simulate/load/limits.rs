@@ -67,7 +67,7 @@ pub(super) async fn run(mut client: Client) {
         round += 1;
         let name = format!("limited-{}", round / 8 + client.seeded.below(GROUPS));
         let group = Group { load: &load, cluster: &cluster, name };
-        // An error is the result of a fault, and the model has what is known about the request.
+        // Requests fail during faults. Each has already noted its possible effects in the model.
         drop(match client.seeded.below(10) {
             0 => group.join(client.seeded.chance(50)).await,
             1 | 2 => {

@@ -65,9 +65,10 @@ pub(super) async fn run(context: &GroupPartition, shard: &Rc<Shard>) {
     }
 }
 
-/// Deletes the offsets that `select` returns for each group, which are at most `offsets_per_step`.
-/// It waits for the writes after that many, so that commits still fit into the write queue. Returns
-/// whether it found any.
+/// Deletes the offsets that `select` returns for each group, and returns whether there were any.
+///
+/// `select` must return at most `offsets_per_step`. Whenever that many tombstones are queued, this
+/// waits for their writes, so that commits still fit into the write queue.
 async fn delete_in_steps(
     context: &GroupPartition,
     shard: &Shard,
@@ -131,7 +132,7 @@ fn expired_offsets(
         }
         GroupKind::Streams(streams) => {
             let due = |topic: &str, committed: &OffsetAndMetadata| {
-                // It has no members even while the removal of the last one is being written.
+                // `is_idle` would be false while the removal of the last member is being written.
                 let used_ms = match streams.client_ids().len() == 0 {
                     true => committed.commit_ms.max(streams.empty_since_ms()),
                     false => committed.commit_ms,
@@ -379,7 +380,7 @@ mod tests {
 
     #[test]
     fn a_streams_group_counts_as_empty_while_that_is_being_written() {
-        // Loading drops a member that has only an assignment, and the next request writes that.
+        // Loading drops a member without a metadata record. The next request writes its removal.
         let now = Now { at: Nanos::ZERO, wall_ms: 19 * DAY_MS };
         let (mut streams, mut value) = (StreamsGroup::new(Rc::from("g"), now), Vec::new());
         StreamsGroupTargetAssignmentMemberValue::default().write(&mut value).unwrap();

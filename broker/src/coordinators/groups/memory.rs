@@ -106,7 +106,7 @@ pub(super) fn admit_member(
     let Some(group) = groups.get_mut(id) else { return Ok(()) };
     let existing = group.kind.find_member(member, instance);
     if epoch > 0 && existing.is_none() {
-        // The group rejects it, with an error that makes the member join again.
+        // The group responds to an unknown member with an error that makes it join again.
         return Ok(());
     }
     let (all, own) = measure_members(id, &group.kind, existing.unwrap_or(member));
@@ -144,7 +144,7 @@ pub(super) fn admit_assignments(
 }
 
 /// Admits a subscription of a share group to the topics `names`. The group keeps their partitions
-/// until it or the topic is deleted. Call [`measure_group`] once it has handled the request.
+/// until the group or the topic is deleted. Call [`measure_group`] after handling the request.
 ///
 /// # Errors
 /// The shard's groups would exceed their limit.
@@ -191,13 +191,16 @@ pub(super) fn admit_offsets(
             bytes += offsets::offset_bytes(metadata);
             growth += offsets::offset_bytes(metadata).saturating_sub(replaced);
         }
-        // The commit was validated earlier, or on a shard with other metadata. Offsets of a topic
-        // that this shard does not know would be removed as stale, and could replace valid ones.
+        // The topic id was looked up earlier, possibly on another shard. If this shard has another
+        // id for the name, it would remove the new offsets as those of a deleted topic.
         if same_topic < topic.partitions.len()
             && shard.view.image().topic_id(&topic.topic) != Some(topic.topic_id)
         {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
+    }
+    if growth == 0 && commit.transaction.is_none() {
+        return Ok(0);
     }
     let (limits, committed) = (&shard.config.limits, group.offsets.committed_bytes());
     let reserved = group.offsets.reserved_bytes();

@@ -96,8 +96,8 @@ pub(super) fn ensure_consumer_group(
 /// Converts an empty classic or consumer group to a streams group, so that an application keeps its
 /// committed offsets when it switches protocol. A streams group stays as it is.
 ///
-/// Returns the tombstones of the old group, for [`write_conversion`] after the first heartbeat. If
-/// the log had only those, the offsets would expire like those of a group that never had members.
+/// Returns the tombstones of the old group. Write them after the first records of the new group: a
+/// crash in between would otherwise leave offsets without a group, which expire sooner.
 ///
 /// # Errors
 /// The group is a share group or has members of another protocol.

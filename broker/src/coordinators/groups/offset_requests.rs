@@ -102,7 +102,6 @@ fn queue(
     let commit_ms = shard.world.wall_ms();
     let expire_ms =
         commit.retention_ms.and_then(|retention_ms| commit_ms.checked_add(retention_ms));
-    let mut records = Records::default();
     let (mut count, mut cost) = (0, 0);
     for TopicOffsets { topic, partitions, .. } in &commit.topics {
         count += partitions.len();
@@ -112,7 +111,7 @@ fn queue(
         return Err(ErrorCode::InvalidCommitOffsetSize);
     }
     let added_bytes = memory::admit_offsets(shard, context, &commit)?;
-    let mut changes = Vec::with_capacity(count);
+    let (mut records, mut changes) = (Records::with_capacity(count), Vec::with_capacity(count));
     for TopicOffsets { topic, topic_id, partitions } in commit.topics {
         let topic: Rc<str> = Rc::from(topic);
         for (partition, offset, leader_epoch, metadata) in partitions {

@@ -20,7 +20,8 @@ pub(crate) struct OffsetAndMetadata {
     pub(crate) expire_ms: Option<i64>,
     /// The topic that had the name at the time of the commit. Older releases did not store it.
     pub(crate) topic_id: Option<TopicId>,
-    /// No commit with a higher sequence number has been queued for this partition.
+    /// The highest sequence number among the commits that may replace this offset; see
+    /// [`Offsets::may_be_replaced`].
     pub(crate) last_commit: u64,
 }
 
@@ -99,8 +100,8 @@ pub(crate) struct Offsets {
     last_commit: u64,
     /// The sum of the bytes in `commits`.
     reserved_bytes: usize,
-    /// The partitions without an offset whose commit has failed. Its record may be in the log all
-    /// the same, and the next coordinator would load it, so a deletion must include these.
+    /// The partitions whose first commit has failed. The record may still have reached the log,
+    /// where the next coordinator would find it, so a deletion must write tombstones for these.
     unconfirmed: BTreeSet<NamedPartition>,
     /// Whether some offsets may have no topic id.
     lacks_topic_ids: bool,

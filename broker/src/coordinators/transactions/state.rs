@@ -331,7 +331,7 @@ impl TransactionPartition {
 
     /// Whether adding `added` to a transaction would exceed the limit on the partitions of all
     /// transactions of the shard. One transaction at a time is exempt, so that growing transactions
-    /// do not wait for each other. So is a producer that fails validation, to get that error.
+    /// do not wait for each other. An invalid producer is not limited, so that it gets its error.
     pub(crate) fn has_too_many_partitions(
         &self,
         shard: &Shard,

@@ -381,7 +381,7 @@ impl ConnectionHandle {
         self.entry.unsent.get().bytes > 0
     }
 
-    /// Records that data was sent, which completed responses that counted with `bytes`.
+    /// Records that data was sent, and subtracts `bytes` for the responses that are now complete.
     #[inline]
     pub(crate) fn on_progress(&self, bytes: usize, now: Nanos) {
         if self.has_unsent() {
