@@ -208,8 +208,8 @@ for reason, names in UNSERVED:
 KNOWN += [("kafka-broker-api-versions", line, reason) for line, reason in [
     (r"- (GetTelemetrySubscriptions\(71\)|PushTelemetry\(72\)): UNSUPPORTED,", "client metrics need no plug-in"),
     (r"\+ (GetTelemetrySubscriptions\(71\)|PushTelemetry\(72\)): 0 \[usable: 0\],", "client metrics need no plug-in"),
-    (r"\+ UNKNOWN\(101(00|01|02|10)\): 0,?", "Corelog has four APIs of its own"),
-    (r"[-+] UnregisterController\(94\): 0 \[usable: 0\],?", "Corelog has four APIs of its own")]]
+    (r"\+ UNKNOWN\(101(00|01|02|03|10)\): 0,?", "Corelog has APIs of its own"),
+    (r"[-+] UnregisterController\(94\): 0 \[usable: 0\],?", "Corelog has APIs of its own")]]
 
 # Versions that Kafka 4 removed (KIP-896) and Corelog still serves.
 for name, kafkas, ours in [("ListOffsets(2)", 1, 0), ("OffsetCommit(8)", 2, 1), ("CreateTopics(19)", 2, 0),
