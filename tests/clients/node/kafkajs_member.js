@@ -35,7 +35,11 @@ async function main() {
         next = String(BigInt(message.offset) + 1n)
       }
       if (next !== null) {
-        await consumer.commitOffsets([{ topic, partition: batch.partition, offset: next }])
+        // kafkajs rejoins after a rejected commit only if it gets the original error. See
+        // findings/kafkajs-commit-stops-consumer.sh.
+        await consumer.commitOffsets([{ topic, partition: batch.partition, offset: next }]).catch((error) => {
+          throw error.cause ?? error
+        })
         printLine('C')
       }
       await heartbeat()
