@@ -38,11 +38,12 @@ impl FetchHistory {
         Self { last: now, late_in_a_row }
     }
 
-    /// Whether the follower's requests show that it also receives responses. A follower that has
-    /// stopped receiving them can still send one fetch, but not a second one. Further late fetches
-    /// count, because a follower on a slow link may be late with every fetch.
-    const fn shows_connection(self) -> bool {
-        self.late_in_a_row != 1
+    /// Whether a request at `now` shows that the follower also receives responses. A follower that
+    /// has stopped receiving them can still send progress reports and one fetch, but not a second
+    /// fetch. Further late fetches count, because a follower on a slow link may be late with every
+    /// fetch.
+    fn shows_connection(self, now: Nanos) -> bool {
+        self.late_in_a_row != 1 && now.since(self.last) <= SILENCE_MAX
     }
 }
 
@@ -151,7 +152,7 @@ impl Session {
         if wants_records {
             self.fetches.set(self.fetches.get().with_fetch_at(now));
         }
-        if self.fetches.get().shows_connection() {
+        if self.fetches.get().shows_connection(now) {
             self.last_request.store(now.get(), Ordering::Relaxed);
         }
         // A partition without an owning shard is rejected by this shard.
@@ -275,13 +276,23 @@ fn unpack(
 mod tests {
     use super::*;
 
+    fn at(seconds: u64) -> Nanos {
+        Nanos::ZERO + Duration::from_secs(seconds)
+    }
+
     #[test]
     fn only_the_first_fetch_after_a_silence_is_ignored() {
         let mut history = FetchHistory { last: Nanos::ZERO, late_in_a_row: 0 };
         let shown = [1, 5, 6, 10, 14, 18].map(|seconds| {
-            history = history.with_fetch_at(Nanos::ZERO + Duration::from_secs(seconds));
-            history.shows_connection()
+            history = history.with_fetch_at(at(seconds));
+            history.shows_connection(at(seconds))
         });
         assert_eq!(shown, [true, false, true, false, true, true]);
+    }
+
+    #[test]
+    fn a_progress_report_counts_only_soon_after_a_fetch() {
+        let history = FetchHistory { last: at(1), late_in_a_row: 0 };
+        assert_eq!([2, 5].map(|seconds| history.shows_connection(at(seconds))), [true, false]);
     }
 }
