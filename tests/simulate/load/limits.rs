@@ -235,12 +235,13 @@ impl Group<'_> {
         Ok(())
     }
 
-    /// Compares the offset of each partition with the model, after `extra` identical requests.
-    async fn check(&self, extra: usize) -> Result<(), ClientError> {
+    /// Fetches the group's offsets and compares them with the model. The request is pipelined
+    /// behind `pipelined` copies of itself, whose responses count against the response limit.
+    async fn check(&self, pipelined: usize) -> Result<(), ClientError> {
         let request = OffsetFetchRequest { group_id: &self.name, ..Default::default() };
         let request = OffsetFetchRequest { topics: None, ..request };
         let connection = self.connect().await?;
-        let sent = (0..extra).map(|_| connection.send(&request, 7));
+        let sent = (0..pipelined).map(|_| connection.send(&request, 7));
         let _pending = sent.collect::<Result<Vec<_>, _>>()?;
         let response = connection.call(&request, 7, TIMEOUT).await?;
         let body = response.decode::<OffsetFetchResponse<'_>>()?;

@@ -50,8 +50,9 @@ pub(super) async fn run(context: &GroupPartition, shard: &Rc<Shard>) {
                 let image = shard.view.image();
                 group.offsets.stale(|topic| image.topic_id(topic), per_step)
             };
-            // A write may fail, and the first pass skips the offsets that have a commit in flight.
             let has_found = delete_in_steps(context, shard, "topic deleted", stale).await;
+            // Check again later: a tombstone write may have failed, and offsets with a commit in
+            // flight were skipped.
             must_retry = has_found || has_deleted_topics;
         }
         remove_idle_groups(context, shard);

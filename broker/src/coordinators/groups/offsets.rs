@@ -160,7 +160,8 @@ impl Offsets {
 
     /// Records that the write of a commit has completed or failed.
     pub(super) fn end_commit(&mut self, sequence: u64) {
-        // Writes end in order, unless the writer rejects the newest one immediately.
+        // The commit is either the oldest, because writes complete in the order of submission, or
+        // the newest, whose write was rejected on submission.
         let is_oldest = self.commits.front().is_some_and(|it| it.0 == sequence);
         let ended = if is_oldest { self.commits.pop_front() } else { self.commits.pop_back() };
         debug_assert_eq!(ended.map(|it| it.0), Some(sequence), "a commit ended out of order");
