@@ -33,7 +33,7 @@ pub const STAGES: [&str; 16] = [
 pub const POLL_STAGE: &str = "poll";
 
 /// The causes of slow requests.
-pub const CAUSES: [&str; 18] = [
+pub const CAUSES: [&str; 19] = [
     "device",
     "device-shared",
     "journal-full",
@@ -52,6 +52,7 @@ pub const CAUSES: [&str; 18] = [
     "client-slow",
     "network",
     "unknown",
+    "validation",
 ];
 
 /// Requests percentiles and the causes of slow requests for a time window.

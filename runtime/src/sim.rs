@@ -410,7 +410,7 @@ impl World {
     /// Runs the work inline, after a delay that simulates the hand-off to a thread.
     pub(crate) async fn blocking<T>(&self, work: impl FnOnce() -> T) -> std::thread::Result<T> {
         let micros = 10 + self.executor().draw(200);
-        self.sleep(Duration::from_micros(micros)).await;
+        self.sleep(Duration::from_micros(micros) + self.0.core.costs.get().blocking).await;
         std::panic::catch_unwind(std::panic::AssertUnwindSafe(work))
     }
 }

@@ -96,8 +96,8 @@ def interval(rig):
         time.sleep(1.5)
 
 
-@row("core-held")
-def core_held(rig):
+@row("validation")
+def validation(rig):
     broker = rig.broker()
     rig.topic()
     rig.topic("zipped", compression_type="gzip", compression_gzip_level=9)
@@ -108,7 +108,25 @@ def core_held(rig):
             with rig.timed():
                 importer.call(*request)
             time.sleep(0.1)
-    return {"client_id": "importer", "topic": "zipped"}
+    return {"text": "validate or compress"}
+
+
+def occupy_the_shard(rig, variable):
+    """Plants one long poll with `slow_getpeername.c`, because no request causes one reliably."""
+    library, trigger = rig.dir / "slow_getpeername.so", rig.dir / "trigger"
+    require("cc", "-shared", "-fPIC", "-o", library, pathlib.Path(__file__).with_name("slow_getpeername.c"))
+    broker = rig.broker(wrapper=["env", f"LD_PRELOAD={library}", f"{variable}={trigger}"])
+    rig.topic()
+    with rig.victims():
+        trigger.touch()
+        with Connection(broker.kafka):
+            time.sleep(1)
+    return {"text": "accept"}
+
+
+@row("core-held")
+def core_held(rig):
+    return occupy_the_shard(rig, "SPIN_FILE")
 
 
 @row("core-busy")
@@ -137,14 +155,7 @@ def core_busy(rig):
 
 @row("page-faults")
 def page_faults(rig):
-    broker = rig.broker()
-    rig.topic()
-    # A compacted topic makes the broker decompress the batch, into memory that it has never used.
-    rig.topic("compacted", cleanup_policy="compact")
-    importer = Connection(broker.kafka, "importer")
-    request = produce("compacted", batch(os.urandom(620_000) + bytes(60_000_000), codec=1))
-    with rig.victims(), rig.timed():
-        importer.call(*request)
+    return occupy_the_shard(rig, "FAULT_FILE")
 
 
 def separate_cpus(rig):
@@ -177,9 +188,16 @@ def cpu_limit(rig):
         name, value = ("cpu.cfs_quota_us", f"{micros}") if is_v1 else ("cpu.max", f"{micros} 100000")
         (group / name).write_text(value)
 
+    def remove():
+        # The broker's child processes and kernel threads can outlive it for a moment.
+        deadline = time.monotonic() + 30
+        while (group / "cgroup.procs").read_text() and time.monotonic() < deadline:
+            time.sleep(0.05)
+        group.rmdir()
+
     try:
         group.mkdir()
-        rig.cleanup.callback(group.rmdir)
+        rig.cleanup.callback(remove)
         limit(90_000)
         # Within its quota, the container takes precedence over other processes.
         (group / ("cpu.shares" if is_v1 else "cpu.weight")).write_text("262144" if is_v1 else "10000")

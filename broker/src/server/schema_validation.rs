@@ -25,6 +25,7 @@ use crate::partitions::decompression::{ValidationError, WorkBudget};
 use crate::partitions::partition::ProduceError;
 use crate::server::caller::Caller;
 use crate::shard::Shard;
+use crate::shard::latency::trace::WaitReason;
 use crate::shard::metrics::Count;
 use crate::shard::schema_ids::{Subjects, TopicRules, Versions};
 
@@ -145,6 +146,7 @@ async fn check(
     };
     let (records, before) = (frame.slice_ref(batch.records), *budget);
     let work = move || before.without_cost_limit(|it| check_batch(&records, &rules, &subjects, it));
+    let _timer = shard.time_wait(WaitReason::Validation);
     let result;
     (result, *budget) =
         shard.world.compute(work).await.unwrap_or_else(|error| (Err(error.into()), before));

@@ -42,6 +42,8 @@ pub(crate) struct AppendQueue {
 pub(crate) struct DeferredAppends {
     is_done: Cell<bool>,
     done: Notify,
+    /// Whether the task waited for another thread. Later batches of its partitions then did too.
+    pub(crate) waited_for_validation: Cell<bool>,
 }
 
 impl DeferredAppends {

@@ -101,6 +101,12 @@ const CAUSES: &[(&str, &str, &str)] = &[
         "no evidence covers this time",
         "Capture a trace with `corelog latency trace` while it happens.",
     ),
+    (
+        "validation",
+        "the request waited for the thread that validates, compresses and converts batches",
+        "Check the partition's producers for large batches or old message formats, \
+         and the topic for recompression or a high compression level.",
+    ),
 ];
 
 /// Returns what `cause` means and what to do about it; both are empty for a newer broker's cause.

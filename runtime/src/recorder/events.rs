@@ -191,6 +191,8 @@ pub enum StoreWaitKind {
     Device,
     /// Too much data was not yet flushed to segments.
     Memory,
+    /// A batch was being validated or compressed on another thread.
+    Validation,
 }
 
 /// A time in which a store made requests wait.

@@ -20,6 +20,8 @@ pub struct CpuCosts {
     pub work_per_kib: Duration,
     /// The page faults per KiB of that work.
     pub faults_per_kib: u32,
+    /// The time that every closure takes on the blocking pool. The shard runs meanwhile.
+    pub blocking: Duration,
 }
 
 /// Why a paused node did not run.

@@ -155,6 +155,29 @@ fn page_faults() {
 }
 
 #[test]
+fn validation() {
+    for shards in [1, 3] {
+        run(Setup { shards, ..SINGLE }, async |fixture| {
+            // The highest level is never used on a shard.
+            let topic = NewTopic::named("zipped").partitions(1).config("compression.type", "gzip");
+            let topic = topic.config("compression.gzip.level", "9");
+            fixture.admin().create_topic(&topic).await.unwrap();
+            let mut fixture = fixture.clone();
+            fixture.begin().await;
+            let costs = CpuCosts { blocking: ms(40), ..CpuCosts::default() };
+            fixture.sim.set_cpu_costs(machine(1), costs);
+            // The second importer waits for the batch of the first.
+            let import = async |fixture: &Fixture, mut importer: Connection| {
+                let latency = importer.call(&produce("zipped", 0, 1_000)).await;
+                fixture.measured.borrow_mut().push(latency);
+            };
+            fixture.write_during(ms(150), fixture.clients(2, import)).await;
+            fixture.expect("validation").await;
+        });
+    }
+}
+
+#[test]
 fn core_busy() {
     run(SINGLE, async |fixture| {
         let costs = CpuCosts { poll: Duration::from_micros(30), ..CpuCosts::default() };

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use protocol::{ErrorCode, LeaderEpoch, TopicPartition};
+use runtime::recorder::{Span, StoreWaitKind};
 use runtime::sync::Semaphore;
 use runtime::{Map, Nanos};
 
@@ -88,6 +89,8 @@ impl PendingProduce {
             for (batch, (earlier, arrival)) in batches.iter().zip(entered) {
                 if let Some(earlier) = earlier {
                     earlier.until_done().await;
+                    produce.times.target.waited_for_validation |=
+                        earlier.waited_for_validation.get();
                 }
                 let _turn = request.turn.acquire(1).await;
                 produce.budget = request.budget.get();
@@ -96,6 +99,7 @@ impl PendingProduce {
                 produce.outcomes.push(outcome);
             }
             produce.times.appended = shard.world.now();
+            appends.waited_for_validation.set(produce.times.target.waited_for_validation);
             shard.append_queue().leave(batches.into_iter().map(|it| it.partition), &appends);
             drop(request);
             if produce.acks != Acks::None {
@@ -126,8 +130,12 @@ impl PendingProduce {
         }
         let (rules, records, budget) = (partition.batch_rules(shard), records.clone(), self.budget);
         let work = move || budget.without_cost_limit(|it| validate_owned(&records, &rules, it));
+        let since = shard.world.now();
         let (valid, time);
         ((valid, self.budget), time) = shard.world.compute_timed(work).await?;
+        let waited = Span::new(since, shard.world.now());
+        self.times.target.waited_for_validation = true;
+        shard.world.recorder().store_waited(StoreWaitKind::Validation, waited);
         self.deferred_time += time;
         let valid = valid?;
         wait_for_capacity(shard).await;

@@ -240,7 +240,9 @@ impl Tracer {
     ) {
         let client_id = || self.client_id.get().cloned().unwrap_or_default();
         let span = trace.stage(Stage::Append);
-        if span.nanos() >= STALL_MIN && trace.api == ApiId::PRODUCE {
+        // An append that waited for another thread did not hold the core for that time.
+        let is_long = span.nanos() >= STALL_MIN && !trace.write.waited_for_validation;
+        if is_long && trace.api == ApiId::PRODUCE {
             let partition = trace.write.batch.map(|(partition, _)| partition);
             let append =
                 LongAppend { shard: trace.write.shard, span, client_id: client_id(), partition };

@@ -38,6 +38,11 @@ const WINDOW_BYTES: u64 = 64 << 10;
 
 const UNKNOWN: Detail = Detail::Text("for which there is no evidence");
 const STORE_MEMORY: Detail = Detail::Text("waiting for unflushed data to be written to segments");
+const CONVERSION: Detail =
+    Detail::Text("waiting for another thread to convert its batches or check their schema ids");
+const VALIDATION: Detail = Detail::Text(
+    "waiting for another thread to validate or compress its batches or those ahead of them",
+);
 
 /// A request, with what its connection has observed.
 #[derive(Debug, Clone)]
@@ -197,6 +202,9 @@ impl<'a> Analysis<'a> {
                 self.claim_connection_waits(rest);
             }
             Stage::Mesh => self.claim_store_waits(trace, rest, &[StoreWaitKind::Memory]),
+            Stage::Append if trace.write.waited_for_validation => {
+                self.claim_store_waits(trace, rest, &[StoreWaitKind::Validation]);
+            }
             // A coordinator's write waits here for the previous write to its partition.
             Stage::Handle if trace.write.group > 0 && trace.api != ApiId::PRODUCE => {
                 self.claim_store_waits(trace, rest, &[StoreWaitKind::Memory]);
@@ -364,6 +372,7 @@ impl<'a> Analysis<'a> {
                 WaitReason::Transaction(broker) => {
                     (Cause::Transaction, Detail::Coordinator(broker))
                 }
+                WaitReason::Validation => (Cause::Validation, CONVERSION),
                 WaitReason::EarlierRequest(_) | WaitReason::PendingResponses => continue,
             };
             self.claim(rest, wait.span, cause, &detail);
@@ -394,6 +403,7 @@ impl<'a> Analysis<'a> {
                     (Cause::JournalFull, Detail::Text("waiting for free space in the journal"))
                 }
                 StoreWaitKind::Memory => (Cause::Memory, STORE_MEMORY),
+                StoreWaitKind::Validation => (Cause::Validation, VALIDATION),
                 StoreWaitKind::Device => {
                     self.claim_busy(trace, Stage::JournalQueue, &mut waited, Some(WRITE_PASSES));
                     self.add_device(&mut waited);

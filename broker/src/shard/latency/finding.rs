@@ -29,11 +29,12 @@ pub(crate) enum Cause {
     ClientSlow,
     Network,
     Unknown,
+    Validation,
 }
 
 impl Cause {
     /// Followers send indexes into this list, so add new causes only at its end.
-    pub(crate) const ALL: [Self; 18] = [
+    pub(crate) const ALL: [Self; 19] = [
         Self::Device,
         Self::DeviceShared,
         Self::JournalFull,
@@ -52,6 +53,7 @@ impl Cause {
         Self::ClientSlow,
         Self::Network,
         Self::Unknown,
+        Self::Validation,
     ];
 
     pub(crate) const fn name(self) -> &'static str {

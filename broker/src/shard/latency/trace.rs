@@ -160,6 +160,9 @@ pub(crate) struct WriteTarget {
     /// The partition and the base offset of the batch.
     pub(crate) batch: Option<(TopicPartition, i64)>,
     pub(crate) follower: Option<LastFollower>,
+    /// Whether the append waited for another thread to validate a batch of this request, or an
+    /// earlier batch of its partition.
+    pub(crate) waited_for_validation: bool,
 }
 
 /// When a write passed its steps. A step that it skipped has the time zero.
@@ -285,6 +288,8 @@ pub(crate) enum WaitReason {
     RequestMemory,
     /// The transaction coordinator on this broker had not responded.
     Transaction(Option<BrokerId>),
+    /// Another thread converted the request's batches or checked their schema ids.
+    Validation,
     /// The request with this correlation id was being handled.
     EarlierRequest(i32),
     /// The connection had too many pending responses, or a pending offset commit.

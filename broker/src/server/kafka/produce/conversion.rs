@@ -14,6 +14,7 @@ use protocol::kafka::produce::walk::ProduceWalk;
 use crate::partitions::partition::ProduceError;
 use crate::server::authorizer::Authorizer;
 use crate::server::kafka::Request;
+use crate::shard::latency::trace::WaitReason;
 use crate::shard::metrics::Count;
 use crate::shard::{Shard, settings};
 
@@ -102,7 +103,12 @@ async fn convert(
     let mut budget = *budget_bytes;
     let mut work = move || (legacy::convert_within(&message_set, bytes_max, &mut budget), budget);
     let result: Result<_, MessageSetError>;
-    (result, *budget_bytes) = if is_cheap { work() } else { shard.world.compute(work).await? };
+    (result, *budget_bytes) = if is_cheap {
+        work()
+    } else {
+        let _timer = shard.time_wait(WaitReason::Validation);
+        shard.world.compute(work).await?
+    };
     shard.metrics.add(Count::ProduceConversions, result.is_ok().into());
     result.map_err(|error| ProduceError::new(error.code(), error.to_string()))
 }

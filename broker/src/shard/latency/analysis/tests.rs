@@ -57,6 +57,7 @@ fn request(api: &str, words: &[&str]) -> ObservedRequest {
         }
     }
     trace.write.group = trace.stage(Stage::JournalWrite).nanos().min(1);
+    trace.write.waited_for_validation = words.contains(&"waited_for_validation");
     trace.write.follower = option(words, "follower").map(|broker| {
         let delay = option(words, "reports").map(|cause| FollowerDelay {
             cause: named(Cause::ALL, cause).unwrap(),
@@ -107,6 +108,7 @@ impl Case {
                     ["quota", name, limit] => WaitReason::Quota(name, limit.parse().unwrap()),
                     ["store_memory"] => WaitReason::StoreMemory,
                     ["request_memory"] => WaitReason::RequestMemory,
+                    ["validation"] => WaitReason::Validation,
                     ["transaction", id] => {
                         WaitReason::Transaction(BrokerId::new(id.parse().unwrap()))
                     }
@@ -169,8 +171,8 @@ fn record(evidence: &mut ShardEvidence, command: &str, span: Span, words: &[&'st
             purpose: named(Purpose::ALL, purpose).unwrap(),
         }),
         ("store", [kind]) => {
-            use StoreWaitKind::{Device, Interval, JournalFull, Memory};
-            let kind = named([Device, Interval, JournalFull, Memory], kind).unwrap();
+            use StoreWaitKind::{Device, Interval, JournalFull, Memory, Validation};
+            let kind = named([Device, Interval, JournalFull, Memory, Validation], kind).unwrap();
             evidence.waits.push(StoreWait { span, kind });
         }
         ("append", [client]) => {

@@ -14,7 +14,7 @@ const STAGES: Record<string, [string, string]> = {
   socket: ["network", "In the socket buffer"],
   receive: ["network", "Receiving"],
   queue: ["queue", "Behind earlier requests"],
-  admission: ["queue", "Waiting for capacity"],
+  admission: ["queue", "Waiting for admission"],
   handle: ["core", "Handling"],
   mesh: ["core", "Between shards"],
   append: ["core", "Appending"],
@@ -47,6 +47,7 @@ const CAUSES: Record<string, string> = {
   "head-of-line": "Behind a slow request",
   "client-slow": "Slow client",
   network: "Network",
+  validation: "Batch validation",
   unknown: "Unknown",
 };
 
