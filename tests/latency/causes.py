@@ -112,7 +112,7 @@ def validation(rig):
 
 
 def occupy_the_shard(rig, variable):
-    """Plants one long poll with `slow_getpeername.c`, because no request causes one reliably."""
+    """Stalls the shard's thread for 0.4 s with `slow_getpeername.c`. No request does so reliably."""
     library, trigger = rig.dir / "slow_getpeername.so", rig.dir / "trigger"
     require("cc", "-shared", "-fPIC", "-o", library, pathlib.Path(__file__).with_name("slow_getpeername.c"))
     broker = rig.broker(wrapper=["env", f"LD_PRELOAD={library}", f"{variable}={trigger}"])
@@ -189,7 +189,7 @@ def cpu_limit(rig):
         (group / name).write_text(value)
 
     def remove():
-        # The broker's child processes and kernel threads can outlive it for a moment.
+        # Removing a cgroup fails with EBUSY until all of its killed processes have left it.
         deadline = time.monotonic() + 30
         while (group / "cgroup.procs").read_text() and time.monotonic() < deadline:
             time.sleep(0.05)

@@ -42,7 +42,7 @@ pub(crate) struct AppendQueue {
 pub(crate) struct DeferredAppends {
     is_done: Cell<bool>,
     done: Notify,
-    /// Whether the task waited for another thread. Later batches of its partitions then did too.
+    /// Whether these batches waited for the validation thread. Batches queued behind inherit it.
     pub(crate) waited_for_validation: Cell<bool>,
 }
 

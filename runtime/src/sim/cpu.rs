@@ -20,7 +20,7 @@ pub struct CpuCosts {
     pub work_per_kib: Duration,
     /// The page faults per KiB of that work.
     pub faults_per_kib: u32,
-    /// The time that every closure takes on the blocking pool. The shard runs meanwhile.
+    /// The delay added to each [`crate::World::blocking`] call. It does not occupy the shard.
     pub blocking: Duration,
 }
 

@@ -158,7 +158,7 @@ fn page_faults() {
 fn validation() {
     for shards in [1, 3] {
         run(Setup { shards, ..SINGLE }, async |fixture| {
-            // The highest level is never used on a shard.
+            // Recompression at gzip level 9 always runs on the blocking pool, even for 1 kB.
             let topic = NewTopic::named("zipped").partitions(1).config("compression.type", "gzip");
             let topic = topic.config("compression.gzip.level", "9");
             fixture.admin().create_topic(&topic).await.unwrap();
@@ -166,7 +166,7 @@ fn validation() {
             fixture.begin().await;
             let costs = CpuCosts { blocking: ms(40), ..CpuCosts::default() };
             fixture.sim.set_cpu_costs(machine(1), costs);
-            // The second importer waits for the batch of the first.
+            // Two producers write to one partition, so the second batch queues behind the first.
             let import = async |fixture: &Fixture, mut importer: Connection| {
                 let latency = importer.call(&produce("zipped", 0, 1_000)).await;
                 fixture.measured.borrow_mut().push(latency);

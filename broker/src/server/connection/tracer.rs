@@ -240,7 +240,7 @@ impl Tracer {
     ) {
         let client_id = || self.client_id.get().cloned().unwrap_or_default();
         let span = trace.stage(Stage::Append);
-        // An append that waited for another thread did not hold the core for that time.
+        // Long appends are blamed for shard stalls, so skip one that waited for validation.
         let is_long = span.nanos() >= STALL_MIN && !trace.write.waited_for_validation;
         if is_long && trace.api == ApiId::PRODUCE {
             let partition = trace.write.batch.map(|(partition, _)| partition);

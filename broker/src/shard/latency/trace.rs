@@ -288,7 +288,7 @@ pub(crate) enum WaitReason {
     RequestMemory,
     /// The transaction coordinator on this broker had not responded.
     Transaction(Option<BrokerId>),
-    /// Another thread converted the request's batches or checked their schema ids.
+    /// The blocking pool was converting the request's message sets or checking its schema ids.
     Validation,
     /// The request with this correlation id was being handled.
     EarlierRequest(i32),
