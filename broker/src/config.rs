@@ -115,6 +115,8 @@ pub struct BrokerConfig {
     pub client_metrics_decoder: Option<ClientMetricsDecoder>,
     /// The object store for tiered topics, if any.
     pub object_storage: Option<ObjectStore>,
+    /// Encrypts the credentials in the object store. Without it, they are not backed up.
+    pub backup_key: Option<security::backup_key::BackupKey>,
     /// Broker-wide settings under their Kafka names, e.g. `log.retention.ms`.
     pub kafka_settings: BTreeMap<String, String>,
     /// ACL authorization settings. If `None`, every operation is allowed.
@@ -260,8 +262,12 @@ pub struct FileConfig {
     pub advertise: Option<String>,
     /// The broker's rack, as in Kafka's `broker.rack`.
     pub rack: Option<String>,
-    /// The URL of the object store for tiered topics: `s3://BUCKET/PREFIX` or `file:///PATH`.
+    /// The URL of the object store for tiered topics: `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX`,
+    /// `az://CONTAINER/PREFIX` or `file:///PATH`.
     pub object_storage: Option<String>,
+    /// A file with the key that encrypts users' credentials in the object store. Without it, they
+    /// are not backed up.
+    pub backup_key_file: Option<PathBuf>,
     /// Additional client listeners and their security settings.
     pub listeners: Vec<FileListener>,
     /// The schema registry of this broker.

@@ -1,37 +1,44 @@
 //! The background work of tiered storage (KIP-405): upload, retention across both tiers, deletion
-//! of unused objects, and backups. `docs/decisions/0007-tiered-storage.md` explains the design.
+//! of unused objects, backups and recovery. Decisions 0007 and 0040 explain the design.
 //!
 //! ```text
 //! upload:     data objects ─▶ index object ─▶ commit in the metadata ─▶ trim the local log
-//! retention:  commit the new start in the metadata ─▶ trim the local log, delete the objects
+//! manifest:   manifest object ─▶ commit in the metadata ─▶ checkpoint ─▶ delete the old manifests
+//! retention:  commit the new start in the metadata ─▶ checkpoint ─▶ delete the objects
 //! ```
-//! Only leaders do this work. A follower trims its log to its leader's local start. No task runs
-//! unless the broker has an object store.
+//! Only leaders do this work. A follower trims its log to its leader's local start.
 
 use std::rc::Rc;
 use std::time::Duration;
 
-use inspect::tiering::TieredPartition;
-use metadata::remote::backup::replaced_directory;
-use protocol::Offset;
+use metadata::control::{Command, CommandError};
+use protocol::{Offset, formats};
 use runtime::sync::Semaphore;
-use runtime::{ObjectError, ShardId, TaskClass};
+use runtime::{ShardId, TaskClass};
 
+use crate::controller_client::decide::decide;
 use crate::partitions::partition::Partition;
 use crate::partitions::tiered;
-use crate::shard::tiering::{Activity, LeaderProgress};
+use crate::shard::tiering::Activity;
+use crate::shard::tiering::progress::{LeaderProgress, TopicState};
 use crate::shard::{Shard, settings};
 
-mod adopt;
 mod backup;
+mod checkpoint;
 mod error;
+mod housekeeping;
 pub(crate) mod metrics;
+pub(crate) mod ownership;
 mod plan;
+mod recovery;
+pub(crate) mod report;
+mod roll_forward;
+mod snapshot;
 mod sweep;
 mod upload;
 
+pub(crate) use checkpoint::await_checkpoint;
 use plan::Tiers;
-use upload::UploadLimits;
 
 /// The interval between checks for segments to upload or delete.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,16 +47,33 @@ const CONCURRENT_UPLOADS: u64 = 4;
 /// The memory for uploads, in bytes, which the shards share equally.
 const UPLOAD_MEMORY_BYTES: u64 = 64 << 20;
 
-/// Starts a shard's tasks, if the broker has an object store.
+/// For how many partitions one shard writes manifests and checkpoints, or deletes objects, at a time.
+const CONCURRENT_HOUSEKEEPING: u64 = 16;
+
+/// What the tasks of one shard share.
+struct Limits {
+    uploads: Semaphore,
+    /// In bytes.
+    upload_memory: Semaphore,
+    housekeeping: Semaphore,
+    snapshots: Semaphore,
+}
+
+/// Starts a shard's tasks.
 pub(crate) fn start(shard: &Rc<Shard>) {
-    if shard.config.object_storage.is_none() {
+    let (world, has_store) = (&shard.world, shard.config.object_storage.is_some());
+    if has_store || shard.view.image().store_claim().is_some() {
+        world.spawn(TaskClass::Background, recovery::run(Rc::clone(shard)));
+    }
+    if !has_store {
         return;
     }
-    shard.world.spawn(TaskClass::Background, run(Rc::clone(shard)));
-    shard.world.spawn(TaskClass::Background, sweep::run(Rc::clone(shard)));
+    world.spawn(TaskClass::Background, run(Rc::clone(shard)));
+    world.spawn(TaskClass::Background, ownership::run(Rc::clone(shard)));
     if shard.id == ShardId(0) {
-        shard.world.spawn(TaskClass::Background, sweep::deleted_topics(Rc::clone(shard)));
-        shard.world.spawn(TaskClass::Background, backup::run(Rc::clone(shard)));
+        world.spawn(TaskClass::Background, roll_forward::run(Rc::clone(shard)));
+        world.spawn(TaskClass::Background, sweep::deleted_topics(Rc::clone(shard)));
+        world.spawn(TaskClass::Background, backup::run(Rc::clone(shard)));
     }
 }
 
@@ -60,17 +84,20 @@ fn task_interval(shard: &Shard) -> Duration {
     Duration::from_millis(millis.unwrap_or(30_000).max(100))
 }
 
-/// Fails if `corelog tier restore` has given this cluster's objects to another cluster. Both
-/// clusters have the same topic ids, so each would delete the other's segments as orphans.
-async fn check_not_replaced(shard: &Shard) -> Result<(), ObjectError> {
-    let directory = replaced_directory(&shard.node.cluster_id);
-    let markers = shard.tiering.list(&directory, None).await?;
-    let Some(marker) = markers.first() else { return Ok(()) };
-    Err(ObjectError::Permanent(format!(
-        "another cluster was restored from this cluster's objects ({}), so this cluster neither \
-         uploads nor deletes segments",
-        marker.key
-    )))
+/// Whether the cluster writes manifests, checkpoints, snapshots and claims.
+fn has_manifests(shard: &Shard) -> bool {
+    shard.view.image().formats() >= formats::REMOTE_MANIFESTS
+}
+
+/// Waits until this shard's metadata has every change that was committed before the call.
+async fn catch_up(shard: &Rc<Shard>) -> Result<(), CommandError> {
+    decide(shard, Command::Reassign(Vec::new())).await.map(drop)
+}
+
+fn topic_state(shard: &Shard, partition: &Partition) -> TopicState {
+    let partitions =
+        shard.view.image().topic(partition.id.topic).map_or(0, |it| it.partitions.len());
+    TopicState { config: partition.config(), partitions }
 }
 
 fn progress(shard: &Shard, partition: &Partition) -> Rc<LeaderProgress> {
@@ -80,28 +107,37 @@ fn progress(shard: &Shard, partition: &Partition) -> Rc<LeaderProgress> {
 
 async fn run(shard: Rc<Shard>) {
     let memory = (UPLOAD_MEMORY_BYTES / shard.count() as u64).max(upload::PART_BYTES);
-    let limits = Rc::new(UploadLimits {
-        segments: Semaphore::new(CONCURRENT_UPLOADS),
-        memory: Semaphore::new(memory),
+    let limits = Rc::new(Limits {
+        uploads: Semaphore::new(CONCURRENT_UPLOADS),
+        upload_memory: Semaphore::new(memory),
+        housekeeping: Semaphore::new(CONCURRENT_HOUSEKEEPING),
+        snapshots: Semaphore::new(CONCURRENT_UPLOADS - 1),
     });
     let interval = CHECK_INTERVAL.min(task_interval(&shard));
     while !shard.is_stopping() {
         shard.world.sleep(interval).await;
         refresh(&shard);
+        let snapshots = snapshot::Schedule::of(&shard);
         for partition in shard.partitions() {
+            // `ownership::run` finds out when the store is usable again.
+            let is_usable = shard.tiering.access.problem().is_none();
             if let Some(tiers) = Tiers::of(&shard, &partition) {
                 let progress = progress(&shard, &partition);
                 let since = progress.lagging_since.get().unwrap_or(shard.world.now());
                 progress.lagging_since.set((tiers.lag_bytes() > 0).then_some(since));
-                let has_gap =
-                    tiers.remote.next() < tiers.local_start && !progress.is_gap_searched.get();
-                if (has_gap || tiers.next_upload().is_some())
+                if is_usable
+                    && tiers.next_upload().is_some()
                     && !progress.is_uploading.replace(true)
                 {
                     let uploads = upload::run(shard.clone(), partition.clone(), limits.clone());
                     shard.world.spawn(TaskClass::Background, uploads);
                 }
                 apply_retention(&shard, &partition).await;
+            } else if let Some(schedule) = snapshots.filter(|_| is_usable) {
+                snapshot::start_if_due(&shard, &partition, schedule, &limits);
+            }
+            if is_usable {
+                housekeeping::start_if_due(&shard, &partition, &limits);
             }
             shard.world.yield_if_needed().await;
         }
@@ -115,7 +151,7 @@ async fn run(shard: Rc<Shard>) {
     }
 }
 
-/// Applies changed rate limits, and forgets idle cache entries and former partitions.
+/// Applies changed limits, and forgets idle cache entries and former partitions.
 fn refresh(shard: &Shard) {
     let (tiering, image) = (&shard.tiering, shard.view.image());
     let layers = settings::layers(shard, &image);
@@ -125,6 +161,9 @@ fn refresh(shard: &Shard) {
     };
     tiering.upload_limit.rate.set(share("remote.log.manager.copy.max.bytes.per.second"));
     tiering.download_limit.rate.set(share("remote.log.manager.fetch.max.bytes.per.second"));
+    if let Some(bytes) = layers.number("remote.log.cache.bytes") {
+        tiering.cache.limit.set(bytes);
+    }
     tiering.cache.expire(shard.world.now());
     tiering
         .progress
@@ -132,7 +171,11 @@ fn refresh(shard: &Shard) {
         .retain(|(id, epoch), _| shard.partition(*id).is_some_and(|it| it.epoch().get() == *epoch));
     tiering.errors.borrow_mut().retain(|(id, activity), _| {
         let is_read_here = *activity == Activity::Read && shard.view.owner(*id).is_some();
-        is_read_here || shard.partition(*id).is_some()
+        match activity {
+            Activity::Recovery => recovery::is_pending_here(shard, *id),
+            Activity::Snapshot => shard.partition(*id).is_some_and(|it| snapshot::applies_to(&it)),
+            _ => is_read_here || shard.partition(*id).is_some(),
+        }
     });
 }
 
@@ -157,34 +200,4 @@ async fn apply_retention(shard: &Rc<Shard>, partition: &Partition) {
     shard.tiering.note(partition.id, Activity::Retention, error);
     // A fenced store has already logged the reason.
     let _fenced = partition.log.delete_trimmed(shard.world.wall_ms()).await;
-}
-
-/// Describes the tiered partitions that this shard leads, of one topic or of all.
-pub(crate) fn describe(shard: &Shard, topic: Option<&str>) -> Vec<TieredPartition> {
-    let (image, now) = (shard.view.image(), shard.world.now());
-    let describe = |partition: &Rc<Partition>| {
-        let name = &image.topic(partition.id.topic)?.name;
-        if topic.is_some_and(|topic| topic != &**name) {
-            return None;
-        }
-        let tiers = Tiers::of(shard, partition)?;
-        let key = (partition.id, partition.epoch().get());
-        let since = shard.tiering.progress.borrow().get(&key).and_then(|it| it.lagging_since.get());
-        let upload_lag_bytes = tiers.lag_bytes();
-        let lag = since.filter(|_| upload_lag_bytes > 0).map(|since| now.since(since).as_millis());
-        Some(TieredPartition {
-            topic: name.to_string(),
-            partition: partition.id.index.get(),
-            start_offset: tiers.remote.log_start(tiers.local_start),
-            local_start_offset: tiers.local_start,
-            remote_end_offset: tiers.remote.end(),
-            local_bytes: partition.log.size_bytes(),
-            remote_bytes: tiers.remote.bytes(),
-            remote_segments: tiers.remote.segment_count() as u64,
-            upload_lag_bytes,
-            upload_lag_ms: lag.map_or(0, |millis| u64::try_from(millis).unwrap_or(u64::MAX)),
-            last_error: shard.tiering.last_error(partition.id),
-        })
-    };
-    shard.partitions().iter().filter_map(describe).collect()
 }

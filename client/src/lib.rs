@@ -47,6 +47,7 @@ mod peer;
 mod producer;
 mod record;
 mod share;
+pub mod tiering;
 mod transaction;
 mod view;
 mod wire;

@@ -150,6 +150,16 @@ fn add_log(node: &Node, page: &mut Page) {
         ("corelog_quorum_term", "The Raft term, which every election raises.", consensus.term()),
         ("corelog_quorum_commit_index", "The last committed Raft entry.", consensus.commit()),
         ("corelog_quorum_fenced_brokers", "Registered brokers that are fenced.", fenced),
+        (
+            "corelog_metadata_bytes",
+            "The size of the metadata at its latest snapshot.",
+            state.snapshot_bytes as u64,
+        ),
+        (
+            "corelog_metadata_limit_bytes",
+            "The size of the metadata from which new topics and uploads are rejected.",
+            crate::snapshot::METADATA_BYTES_MAX as u64,
+        ),
     ] {
         page.gauge(name, help, &[], value as f64);
     }

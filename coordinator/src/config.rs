@@ -173,7 +173,8 @@ impl Quorum {
     }
 }
 
-const MEMBERS_MAX: usize = 9;
+/// The most coordinators in a quorum.
+pub(crate) const MEMBERS_MAX: usize = 9;
 
 impl std::fmt::Display for Quorum {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

@@ -25,7 +25,10 @@ const ELECTION_TICKS: usize = 10;
 /// The leader's heartbeat interval in ticks.
 const HEARTBEAT_TICKS: usize = 2;
 /// Maximum bytes of entries per message. A larger entry is sent in a message of its own.
-const MESSAGE_BYTES: u64 = 1 << 20;
+const MESSAGE_BYTES: u64 = 128 << 10;
+// Entries that hold records have a batch header, and a frame holds a limited number of entries.
+const _: () =
+    assert!(MESSAGE_BYTES as usize / protocol::batch::HEADER_BYTES < protocol::native::ENTRIES_MAX);
 const IN_FLIGHT_MAX: usize = 64;
 /// Ticks after which an unacknowledged snapshot is sent again.
 const SNAPSHOT_TICKS: u32 = 100;

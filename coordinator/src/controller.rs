@@ -21,6 +21,7 @@ use crate::advertised::shared_endpoint;
 use crate::change_log::log_changes;
 use crate::config::CoordinatorConfig;
 use crate::formats::raised_formats;
+use crate::limits::check_records;
 use crate::log_ends::LogEnds;
 use crate::node::{Node, PendingProposal};
 use crate::rules::{Controller as Rules, Decision, Unreachable, topics_to_purge};
@@ -104,6 +105,8 @@ pub(crate) enum ControllerError {
     StaleEpoch,
     /// The command requires the cluster to be at this format level.
     NeedsFormats(i16),
+    /// The command would exceed a size limit, as the text says.
+    TooLarge(&'static str),
 }
 
 impl Controller {
@@ -210,6 +213,8 @@ impl Controller {
         if needed.is_some_and(|needed| needed > level) {
             return Err(ControllerError::NeedsFormats(needed.unwrap_or_default()));
         }
+        let snapshot_bytes = node.state.borrow().snapshot_bytes;
+        check_records(&records, snapshot_bytes).map_err(ControllerError::TooLarge)?;
         for records in entries(&records) {
             self.commit(records).await?;
         }

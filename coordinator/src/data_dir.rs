@@ -22,7 +22,7 @@ use protocol::formats::FORMATS;
 use runtime::{DirectoryLock, FileSystem, ShardId, World};
 use storage::{DataDir, DirectoryOwner, Manifest, OpenError, Store, StoreConfig, make_durable_dir};
 
-use crate::ballot::{Ballot, BallotFile, StoredBallot};
+use crate::ballot::{Ballot, BallotFile, CLUSTER_ID_BYTES_MAX, StoredBallot};
 use crate::config::{CoordinatorConfig, InitialState, Quorum, StartError};
 use crate::known_quorum::KnownQuorum;
 use crate::members::Members;
@@ -232,6 +232,10 @@ impl Directory {
         cluster_id: &str,
         founders: Option<(Members, i16)>,
     ) -> Result<OpenedDirectory, StartError> {
+        if cluster_id.len() > CLUSTER_ID_BYTES_MAX {
+            let why = format!("the cluster id is longer than {CLUSTER_ID_BYTES_MAX} bytes");
+            return Err(StartError::Failed(why));
+        }
         // Remove leftovers of an earlier attempt, which were never exposed to other nodes.
         for name in ["log", "snapshots"] {
             if self.exists(name).await? {

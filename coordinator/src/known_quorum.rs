@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 
 use runtime::World;
 
-use crate::config::Quorum;
+use crate::config::{Quorum, parse_member};
 
-/// Maximum file size: enough for nine coordinators with the longest addresses.
-const BYTES_MAX: usize = 8 << 10;
+/// Maximum file size: enough for all members that a snapshot can hold.
+const BYTES_MAX: usize = 64 << 10;
 
 /// The `quorum` file in a coordinator's data directory.
 #[derive(Clone)]
@@ -36,8 +36,10 @@ impl KnownQuorum {
         }
         let bytes = self.world.disk().read_to_end(&self.path, BYTES_MAX).await?;
         let text = String::from_utf8_lossy(&bytes);
-        Ok(Quorum::parse(&text).unwrap_or_else(|error| {
-            tracing::error!(path = %self.path.display(), %error, "ignoring a damaged list of coordinators");
+        // Unlike a configuration, the membership may briefly hold one address twice.
+        let members: Result<_, _> = text.trim().split(',').map(parse_member).collect();
+        Ok(members.map(Quorum).unwrap_or_else(|error| {
+            tracing::error!(path = %self.path.display(), error, "ignoring a damaged list of coordinators");
             Quorum::default()
         }))
     }

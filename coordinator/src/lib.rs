@@ -23,6 +23,7 @@ mod embedded;
 mod fetch;
 mod formats;
 mod known_quorum;
+mod limits;
 mod links;
 mod log_ends;
 mod members;

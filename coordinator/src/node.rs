@@ -10,6 +10,7 @@
 //! slow. If its disk stalls, it transfers the leadership.
 
 mod liveness;
+mod snapshots;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -31,7 +32,7 @@ use crate::links::Links;
 use crate::members::{Member, MembershipChange, QuorumRequests, Step, next_step};
 use crate::persist::Job;
 use crate::raft_log::{Entry, LogRecord, RaftLog};
-use crate::snapshot::{self, Snapshots};
+use crate::snapshot::Snapshots;
 use crate::state::State;
 
 /// Ticks without contact after which a node counts as dead, and another disk may take over its
@@ -533,32 +534,5 @@ impl Node {
         requests.invited.remove(&id);
         requests.leaving.insert(id);
         Ok(())
-    }
-
-    fn is_snapshot_due(&self) -> bool {
-        self.state.borrow().last_applied.0 >= self.snapshot_at.get() + self.snapshot_entries
-    }
-
-    /// Queues a snapshot of the current state, after which data needed only by older snapshots is
-    /// deleted.
-    fn begin_snapshot(&self) {
-        let state = self.state.borrow();
-        if state.last_applied.0 <= self.snapshot_at.get() && self.snapshot_at.get() > 1 {
-            return;
-        }
-        let now_ms = self.world.wall_ms();
-        match snapshot::encode(state.last_applied, &state.members, &state.image, now_ms) {
-            Ok(bytes) => {
-                self.snapshot_at.set(state.last_applied.0);
-                let members = state.members.clone();
-                let job = Job::Snapshot { at: state.last_applied, members, bytes };
-                self.jobs.borrow_mut().push_back(job);
-                self.new_job.notify_one();
-            }
-            // No data is lost, because the log is not truncated.
-            Err(error) => {
-                tracing::error!(%error, "failed to encode a snapshot; the log is retained");
-            }
-        }
     }
 }

@@ -5,9 +5,12 @@
 //! learners with unused disk IDs, so that each of them rejoins like a coordinator with a new disk.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
+use client::{ClientError, Peer, PeerConfig};
 use metadata::backup::Backup;
 use metadata::{Image, recovery};
+use protocol::native::quorum::QuorumRequest;
 use protocol::{BrokerId, formats};
 use runtime::World;
 
@@ -17,6 +20,11 @@ use crate::data_dir::{Directory, OpenedDirectory};
 use crate::members::{Member, Members};
 use crate::raft_log::Recovered;
 use crate::state::State;
+
+/// How long another coordinator may take to accept a connection, and then to respond.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a majority of running coordinators gets to elect a controller.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// What to recover from, in addition to the coordinator's directory.
 #[derive(Debug, Default)]
@@ -68,7 +76,7 @@ struct Survivor {
 ///
 /// # Errors
 /// Fails if the coordinator is running, neither the directory nor the backup has usable metadata,
-/// the two belong to different clusters, or the directory cannot be written.
+/// the two belong to different clusters, the other coordinators have a controller, or the directory cannot be written.
 pub async fn recover(
     world: &World,
     config: &CoordinatorConfig,
@@ -115,6 +123,13 @@ pub async fn recover(
     if let Some(unknown) = options.lost_brokers.iter().find(|it| image.broker(**it).is_none()) {
         return Err(unusable(format!("broker {unknown} is not registered")));
     }
+    if let Some(address) = find_controller(world, config, &cluster_id).await {
+        return Err(unusable(format!(
+            "the quorum works: the coordinator at {address} is the controller, and a recovery \
+             would replace its metadata. To repair this coordinator, empty its directory and start \
+             it; to recover anyway, stop the other coordinators first"
+        )));
+    }
     let newest = image.version().get().max(directory_version.clone().unwrap_or(0));
     let generation = recovery::next_generation(recovery::generation(newest), world.wall_ms());
     let first = recovery::first_image(&image, generation, &options.lost_brokers);
@@ -133,6 +148,47 @@ pub async fn recover(
         close(directory.join(&cluster_id, Some((members, formats::FIRST))).await?).await?;
     }
     Ok(RecoveryReport { cluster_id, image, is_from_backup, directory_version, previous_contents })
+}
+
+/// Returns the address of another coordinator of the new quorum that is the cluster's controller.
+async fn find_controller(
+    world: &World,
+    config: &CoordinatorConfig,
+    cluster_id: &str,
+) -> Option<String> {
+    let peer = PeerConfig {
+        name: format!("coordinator-{}-recovery", config.id),
+        cluster_id: Some(cluster_id.to_owned()),
+        connect_timeout: PROBE_TIMEOUT,
+        trust: config.members.as_ref().map(|it| it.trust.clone()),
+    };
+    // Whether the coordinator is the controller; `None` if it does not respond.
+    let probe = async |address: &str| {
+        let peer = Peer::connect_to_coordinator(world, address, peer.clone()).await.ok()?;
+        let request = QuorumRequest::default();
+        match peer.call(PROBE_TIMEOUT, Vec::new(), |id, encoder| request.encode(id, encoder)).await
+        {
+            Ok(_) => Some(true),
+            Err(ClientError::Rejected { .. }) => Some(false),
+            Err(_) => None,
+        }
+    };
+    let deadline = world.now() + ELECTION_TIMEOUT;
+    loop {
+        let mut responding = 0;
+        for (_, address) in config.quorum.0.iter().filter(|(id, _)| **id != config.id) {
+            match probe(address).await {
+                Some(true) => return Some(address.clone()),
+                Some(false) => responding += 1,
+                None => {}
+            }
+        }
+        // A majority may be in the middle of an election.
+        if responding <= config.quorum.0.len() / 2 || world.now() >= deadline {
+            return None;
+        }
+        world.sleep(PROBE_TIMEOUT / 10).await;
+    }
 }
 
 fn restore(backup: Backup) -> Result<(String, Image), String> {

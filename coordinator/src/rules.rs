@@ -30,6 +30,7 @@ mod quotas;
 mod reachability;
 mod reassign;
 mod recovery;
+mod restore;
 mod scram;
 mod seed;
 mod tiering;
@@ -129,7 +130,10 @@ impl Controller {
                 draft.remove_remote_logs(topic);
                 Reply::Tiered(Ok(()))
             }
-            Command::RestoreTieredTopic(topic) => Reply::Tiered(draft.restore_tiered_topic(&topic)),
+            Command::RestoreTieredTopic(topic) => {
+                Reply::Tiered(draft.restore_tiered_topic(&topic, now_ms))
+            }
+            Command::Tiering(command) => Reply::Tiered(draft.tiering(command, now_ms)),
             Command::CreateAcls(acls) => Reply::CreatedAcls(draft.create_acls(&acls)),
             Command::DeleteAcls(filters) => Reply::DeletedAcls(draft.delete_acls(&filters)),
             Command::AlterQuotas(entries, mode) => {

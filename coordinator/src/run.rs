@@ -31,7 +31,7 @@ const BIND_RETRY_BACKOFF: Duration = Duration::from_millis(10);
 /// A startup progress event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// The coordinator is listening on this address.
+    /// The coordinator is listening on this address, and has read its log if it has one.
     Listening(SocketAddr),
     /// The coordinator has joined the cluster with this ID and opened its log.
     Joined(String),
@@ -163,7 +163,11 @@ async fn serve_disk(
     if let Some(admin) = &admin {
         world.spawn(TaskClass::Serve, crate::admin::serve(Rc::clone(&server), Rc::clone(admin)));
     }
-    on_event(Event::Listening(listener.local_addr()));
+    // A new coordinator can open its log only after its peers have started.
+    let is_new = directory.ballot.cluster_id.is_empty();
+    if is_new {
+        on_event(Event::Listening(listener.local_addr()));
+    }
     let links = Rc::new(Links::new(world, &me, &gate));
     directory.quorum().0.values().for_each(|address| links.maintain(address));
 
@@ -176,6 +180,9 @@ async fn serve_disk(
         None => Ok(End::Stopped),
         Some(Err(error)) => Err(error),
         Some(Ok(opened)) => {
+            if !is_new {
+                on_event(Event::Listening(listener.local_addr()));
+            }
             on_event(Event::Joined(me.cluster_id.borrow().clone()));
             lead_or_follow(world, config, (&gate, &links, &server), opened).await
         }

@@ -218,6 +218,9 @@ impl Server {
                 ErrorCode::StaleBrokerEpoch,
                 "the registration is no longer valid: register again".to_owned(),
             ),
+            ControllerError::TooLarge(why) => {
+                RequestError::Rejected(ErrorCode::PolicyViolation, why.to_owned())
+            }
             ControllerError::NeedsFormats(level) => RequestError::Rejected(
                 ErrorCode::UnsupportedVersion,
                 format!(

@@ -21,8 +21,14 @@ use crate::members::{ADDRESS_BYTES_MAX, Member, Members};
 
 const MAGIC: &[u8; 8] = b"CORELOGQ";
 const VERSION: u32 = 1;
-/// Maximum file size: a few hundred bytes for each of a million partitions.
-pub(crate) const FILE_BYTES_MAX: usize = 256 << 20;
+/// The maximum file size, for reading and for writing.
+pub(crate) const FILE_BYTES_MAX: usize = 1 << 30;
+/// The size from which the controller rejects commands that add to the metadata. It is a few
+/// hundred bytes for each of a million partitions.
+pub(crate) const METADATA_BYTES_MAX: usize = 256 << 20;
+/// A snapshot is taken after this many bytes of entries, which also measures the metadata.
+pub(crate) const ENTRY_BYTES_PER_SNAPSHOT: usize = 64 << 20;
+const _: () = assert!(METADATA_BYTES_MAX + 2 * ENTRY_BYTES_PER_SNAPSHOT < FILE_BYTES_MAX);
 /// Decoding limit, far above any real quorum size.
 const MEMBERS_MAX: usize = 64;
 
@@ -47,7 +53,7 @@ pub(crate) struct Damaged(&'static str);
 /// Encodes the state after entry `index` as a snapshot file.
 ///
 /// # Errors
-/// Fails if the metadata does not fit in a batch.
+/// Fails if a record does not fit in a batch, or the file would be too large to read.
 pub(crate) fn encode(
     (index, term): (u64, u64),
     members: &Members,
@@ -75,6 +81,9 @@ pub(crate) fn encode(
     }
     let crc = crc32c(&out);
     out.put_u32_le(crc);
+    if out.len() > FILE_BYTES_MAX {
+        return Err(io::Error::other(format!("{} bytes exceed the size limit", out.len())));
+    }
     Ok(out)
 }
 

@@ -14,6 +14,8 @@ use crate::snapshot::Snapshot;
 
 /// Bytes of recent records retained for brokers. A broker that is further behind gets a snapshot.
 const HISTORY_BYTES_MAX: usize = 16 << 20;
+/// What a batch adds to each record, approximately.
+const RECORD_HEADER_BYTES: usize = 10;
 
 /// The state after applying the log up to one entry.
 #[derive(Default)]
@@ -24,6 +26,10 @@ pub(crate) struct State {
     pub(crate) members: Members,
     /// The metadata version from which the current format level is visible.
     pub(crate) formats_since: Offset,
+    /// The size of the latest snapshot, in bytes.
+    pub(crate) snapshot_bytes: usize,
+    /// The size of the entries that were applied since that snapshot, in bytes.
+    pub(crate) bytes_since_snapshot: usize,
     /// Recent batches as sent to brokers, each with its starting metadata version.
     history: VecDeque<(Offset, Bytes)>,
     history_bytes: usize,
@@ -44,7 +50,10 @@ impl State {
         let image = Image::restore(version, &records)
             .map_err(|error| ApplyError { index, reason: error.to_string() })?;
         let formats_since = image.version();
-        Ok(Self { last_applied: (index, term), image, members, formats_since, ..Self::default() })
+        let snapshot_bytes =
+            records.iter().map(|it| it.to_bytes().len() + RECORD_HEADER_BYTES).sum();
+        let last_applied = (index, term);
+        Ok(Self { last_applied, image, members, formats_since, snapshot_bytes, ..Self::default() })
     }
 
     /// Applies an entry of metadata records. An empty entry is a no-op, such as a new leader's
@@ -66,6 +75,7 @@ impl State {
                 self.formats_since = image.version();
             }
             self.image = image;
+            self.bytes_since_snapshot += entry.data.len();
             self.push_history(start, entry);
         }
         self.last_applied = (entry.index, entry.term);

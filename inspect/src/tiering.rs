@@ -9,6 +9,9 @@ use crate::Query;
 pub struct TieringQuery {
     /// The topic to report; `None` for all tiered topics.
     pub topic: Option<String>,
+    /// Whether to omit the partitions that have neither an error nor missing offsets.
+    #[serde(default)]
+    pub problems_only: bool,
 }
 
 impl Query for TieringQuery {
@@ -23,6 +26,79 @@ pub struct TieringReport {
     pub object_storage: Option<String>,
     /// The partitions, sorted by topic and index.
     pub partitions: Vec<TieredPartition>,
+    /// Why the broker cannot or must not change the object store.
+    #[serde(default)]
+    pub store_problem: Option<StoreProblem>,
+    /// The partitions of the whole cluster that are offline until their leader has recovered them
+    /// from the object store. Only the leader reports an error.
+    #[serde(default)]
+    pub recovering: Vec<PartitionError>,
+    /// The compacted partitions whose latest snapshot failed.
+    #[serde(default)]
+    pub failed_snapshots: Vec<PartitionError>,
+    /// Why the broker's latest backup failed, or why it cannot read the store after a recovery.
+    #[serde(default)]
+    pub backup_error: Option<String>,
+}
+
+/// Why a broker neither uploads nor deletes objects.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StoreProblem {
+    /// The cluster has tiered topics, and the broker has no object store.
+    NotConfigured,
+    /// A request failed, as the text says.
+    Unavailable(String),
+    /// The store lacks what the cluster has written.
+    WrongStore,
+    /// The cluster was recovered, and waits to see that its predecessor has stopped.
+    TakingOver,
+    /// A copy of this cluster uses the store.
+    Copy,
+    /// Another cluster was restored from this one. The text is the key of the marker.
+    Replaced(String),
+}
+
+impl std::fmt::Display for StoreProblem {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::NotConfigured => f.write_str("this broker has no object store: start it with --object-storage"),
+            Self::Unavailable(error) => f.write_str(error),
+            Self::WrongStore => f.write_str(
+                "the object store lacks this cluster's objects: it is another store or an outdated copy",
+            ),
+            Self::TakingOver => f.write_str(
+                "after a quorum recovery, the cluster waits to see that no other copy of it uses the object store",
+            ),
+            Self::Copy => f.write_str(
+                "another copy of this cluster, with newer metadata, uses or has used the object store",
+            ),
+            Self::Replaced(marker) => {
+                write!(f, "another cluster was restored from this cluster's objects ({marker})")
+            }
+        }
+    }
+}
+
+/// A partition and the latest error of an operation on it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartitionError {
+    /// The topic name.
+    pub topic: String,
+    /// The partition index.
+    pub partition: i32,
+    /// The error, if the operation has failed.
+    pub error: Option<String>,
+}
+
+/// Offsets of a partition that are in neither tier. Consumers skip them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MissingOffsets {
+    /// The first missing offset.
+    pub start: i64,
+    /// The offset after the last missing one.
+    pub end: i64,
+    /// Milliseconds since the offsets were found to be missing.
+    pub age_ms: i64,
 }
 
 /// One partition of a topic with `remote.storage.enable=true`, as its leader reports it.
@@ -50,6 +126,9 @@ pub struct TieredPartition {
     pub upload_lag_ms: u64,
     /// Why the latest upload, deletion or remote read failed; `None` once that operation succeeds.
     pub last_error: Option<String>,
+    /// The highest range of missing offsets, if there is one.
+    #[serde(default)]
+    pub missing_offsets: Option<MissingOffsets>,
 }
 
 /// Requests a [`RemoteLogsReport`]. Needs `DESCRIBE` on the cluster.
@@ -71,7 +150,7 @@ pub struct RemoteLogsCursor {
     pub topic: [u8; 16],
     /// The partition index.
     pub partition: i32,
-    /// The end offset of the last reported segment.
+    /// The end offset of the last reported segment or manifest.
     pub offset: i64,
 }
 

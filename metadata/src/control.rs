@@ -7,7 +7,7 @@ use protocol::{BrokerId, ErrorCode, LeaderEpoch, TopicId, TopicPartition};
 use super::acl::{Acl, AclFilter};
 use super::image::ConfigMap;
 use super::record::{BrokerState, DiskState, MemberKey};
-use super::remote::{RemoteLogChange, RestoredTopic};
+use super::remote::{RemoteLogChange, RestoredTopic, TieringCommand};
 
 mod codec;
 mod features;
@@ -93,8 +93,10 @@ pub enum Command {
     ChangeRemoteLog(RemoteLogChange),
     /// Forget the remote logs of a deleted topic, whose objects are now deleted.
     RemoveRemoteLogs(TopicId),
-    /// Create a topic of a lost cluster with its remote segments.
+    /// Create a topic of a lost cluster, or up to 10,000 of the partitions that it still lacks.
     RestoreTieredTopic(RestoredTopic),
+    /// Another change of tiered storage.
+    Tiering(TieringCommand),
     /// Create ACLs (CreateAcls).
     CreateAcls(Vec<Acl>),
     /// Delete the ACLs that match these filters (DeleteAcls).
@@ -169,6 +171,7 @@ impl Command {
             | Self::UpdateFeatures(..)
             | Self::ChangeRemoteLog(_)
             | Self::RemoveRemoteLogs(_)
+            | Self::Tiering(_)
             | Self::CreateAcls(_)
             | Self::AlterQuotas(..)
             | Self::DescribeSettings
@@ -190,13 +193,13 @@ pub enum Mode {
 /// The reply to a [`Command`], with one result per item in request order.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Reply {
-    /// The reply to [`Command::AlterQuotas`].
+    /// The reply to [`Command::CreateTopics`].
     CreateTopics(Vec<Result<CreatedTopic, CommandError>>),
     /// The reply to [`Command::DeleteTopics`]: the id and name of each deleted topic.
     DeleteTopics(Vec<Result<(TopicId, String), CommandError>>),
-    /// The reply to [`Command::AlterQuotas`].
+    /// The reply to [`Command::AddPartitions`].
     AddPartitions(Vec<Result<(), CommandError>>),
-    /// The reply to [`Command::AlterQuotas`].
+    /// The reply to [`Command::AlterConfigs`].
     AlterConfigs(Vec<Result<(), CommandError>>),
     /// The reply to [`Command::AllocateProducerIds`]: the allocated id range.
     ProducerIds(Result<std::ops::Range<i64>, CommandError>),
@@ -212,16 +215,16 @@ pub enum Reply {
     /// The reply to [`Command::Elect`]. A request for all partitions omits those that needed no
     /// election.
     Elected(Vec<(TopicPartition, Result<(), CommandError>)>),
-    /// The reply to [`Command::AlterQuotas`].
+    /// The reply to [`Command::Reassign`].
     Reassigned(Vec<Result<(), CommandError>>),
-    /// The reply to [`Command::AlterQuotas`].
+    /// The reply to [`Command::RemoveBroker`].
     Removed(Result<(), CommandError>),
-    /// The reply to [`Command::AlterQuotas`].
+    /// The reply to [`Command::UpdateFeatures`].
     UpdatedFeatures(Result<(), CommandError>),
-    /// The reply to [`Command::AlterQuotas`].
+    /// The reply to [`Command::CreateAcls`].
     CreatedAcls(Vec<Result<(), CommandError>>),
-    /// The reply to [`Command::ChangeRemoteLog`], [`Command::RemoveRemoteLogs`] or
-    /// [`Command::RestoreTieredTopic`].
+    /// The reply to [`Command::ChangeRemoteLog`], [`Command::RemoveRemoteLogs`],
+    /// [`Command::RestoreTieredTopic`] or [`Command::Tiering`].
     Tiered(Result<(), CommandError>),
     /// The reply to [`Command::DeleteAcls`]: the ACLs that each filter deleted.
     DeletedAcls(Vec<Result<Vec<Acl>, CommandError>>),

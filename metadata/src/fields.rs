@@ -81,12 +81,21 @@ impl<'a> Fields<'a> {
         if count > self.left.len() { Err(DecodeError::Truncated(name)) } else { Ok(count) }
     }
 
-    fn text(&mut self, name: &'static str) -> Result<String, DecodeError> {
+    pub(super) fn is_empty(&self) -> bool {
+        self.left.is_empty()
+    }
+
+    /// Decodes the output of [`put_bytes`].
+    pub(super) fn bytes(&mut self, name: &'static str) -> Result<&'a [u8], DecodeError> {
         let length = self.count(name)?;
         let (taken, left) =
             self.left.split_at_checked(length).ok_or(DecodeError::Truncated(name))?;
         self.left = left;
-        let text = std::str::from_utf8(taken);
+        Ok(taken)
+    }
+
+    fn text(&mut self, name: &'static str) -> Result<String, DecodeError> {
+        let text = std::str::from_utf8(self.bytes(name)?);
         text.map(str::to_owned).map_err(|_not_utf8| DecodeError::Invalid(name))
     }
 }
@@ -190,8 +199,7 @@ impl Field for ErrorCode {
 
 impl Field for String {
     fn put(&self, out: &mut Vec<u8>) {
-        put_count(out, self.len());
-        out.extend(self.as_bytes());
+        put_bytes(out, self.as_bytes());
     }
 
     fn take(fields: &mut Fields<'_>, name: &'static str) -> Result<Self, DecodeError> {
@@ -271,6 +279,12 @@ impl<T: Field, U: Field, V: Field> Field for (T, U, V) {
     fn take(fields: &mut Fields<'_>, name: &'static str) -> Result<Self, DecodeError> {
         Ok((fields.take(name)?, fields.take(name)?, fields.take(name)?))
     }
+}
+
+/// Appends `length: u32 | bytes`. Unlike a list, it can have any length.
+pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+    put_count(out, bytes.len());
+    out.extend(bytes);
 }
 
 fn put_count(out: &mut Vec<u8>, count: usize) {

@@ -61,6 +61,8 @@ pub struct Image {
     quotas: Rc<Quotas>,
     /// The remote logs. A deleted topic's remain until its objects are deleted.
     remote_logs: remote_logs::RemoteLogs,
+    recoveries: remote_logs::Recoveries,
+    store_claim: Option<crate::remote::ownership::StoreClaim>,
     member_key: Option<MemberKey>,
     scram: Rc<ScramCredentials>,
     decoy_key: Option<Rc<SecretBytes>>,

@@ -16,6 +16,9 @@ use crate::config::{KEY_SCHEMA_VALIDATION, REMOTE_STORAGE_ENABLE, VALUE_SCHEMA_V
 use super::acl::Acl;
 use super::quota::{Amount, QuotaEntity, QuotaKey};
 use super::remote::RemoteSegment;
+use super::remote::manifest::Manifest;
+use super::remote::objects::Namespace;
+use super::remote::ownership::StoreClaim;
 
 mod decode;
 mod disk_state;
@@ -196,6 +199,27 @@ pub enum Record {
         /// The records below this offset are deleted.
         start: i64,
     },
+    /// A manifest was written. It replaces the entries of the remote log that it overlaps.
+    RemoteManifestAdded {
+        /// The partition.
+        partition: TopicPartition,
+        /// The manifest.
+        manifest: Manifest,
+    },
+    /// A remote log's entries were removed, to be replaced by those of the next records.
+    RemoteLogCleared {
+        /// The partition.
+        partition: TopicPartition,
+    },
+    /// A partition must be recovered from the object store before it is served, or has been.
+    RecoveryPending {
+        /// The partition.
+        partition: TopicPartition,
+        /// The objects to recover from; `None` once that is done.
+        source: Option<Namespace>,
+    },
+    /// The cluster made a new claim on its object store.
+    StoreClaimed(StoreClaim),
     /// The objects of a deleted topic were deleted.
     RemoteLogsRemoved {
         /// The topic id.
@@ -273,6 +297,10 @@ impl Record {
             Self::RemoteSegmentAdded { .. }
             | Self::RemoteLogAdvanced { .. }
             | Self::RemoteLogsRemoved { .. } => formats::TIERED_STORAGE,
+            Self::RemoteManifestAdded { .. }
+            | Self::RemoteLogCleared { .. }
+            | Self::RecoveryPending { .. }
+            | Self::StoreClaimed(_) => formats::REMOTE_MANIFESTS,
             Self::TopicCreated { .. }
             | Self::Partition(_)
             | Self::TopicDeleted { .. }

@@ -39,6 +39,8 @@ const KNOWN_DIFFERENCES: &[(&str, &str, &str, &str)] = &[
 /// Settings that Kafka does not have.
 const CORELOG_ONLY: &[(&str, &str)] = &[
     ("broker", "delete.topic.retention.ms"),
+    ("broker", "remote.log.cache.bytes"),
+    ("broker", "remote.log.snapshot.interval.ms"),
     ("group", "share.deliver.at.header"),
     ("group", "share.ordering"),
     ("group", "share.redelivery.delay.max.ms"),

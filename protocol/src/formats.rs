@@ -35,8 +35,12 @@ pub const DEFERRED_MARKERS: i16 = 5;
 /// for it.
 pub const REPLICATED_LOG_START: i16 = 5;
 
+/// From this level on, remote segments are listed in manifests, and the object store holds
+/// checkpoints, snapshots of compacted topics and the cluster's claim.
+pub const REMOTE_MANIFESTS: i16 = 6;
+
 /// The highest level that this release supports.
-pub const NEWEST: i16 = REMOVED_REPLICAS;
+pub const NEWEST: i16 = REMOTE_MANIFESTS;
 
 /// A description of each level, for operators.
 pub const LEVELS: &[(i16, &str)] = &[
@@ -56,6 +60,11 @@ pub const LEVELS: &[(i16, &str)] = &[
         "a starting broker deletes the replicas that were removed while it was down, DeleteRecords \
          waits for the followers, and a restored topic gets the markers of the transactions that \
          ended while it was deleted",
+    ),
+    (
+        REMOTE_MANIFESTS,
+        "older remote segments are listed in the object store instead of the metadata, the store \
+         holds everything that a restore needs, and a copy of the cluster cannot change the store",
     ),
 ];
 

@@ -73,6 +73,20 @@ bugs! {
     PendingUploadSwept,
     /// A block from the object store is served without checking its checksum.
     RemoteChecksumIgnored,
+    /// A recovery from older metadata ignores the segments that were uploaded since.
+    UnlistedSegmentsIgnored,
+    /// A recovery from older metadata does not notice that a topic was tiered since.
+    TopicNotRolledForward,
+    /// A recovery from older metadata ignores the log start offset in the object store.
+    CheckpointStartIgnored,
+    /// The end of a leader epoch is looked up only in the local log.
+    RemoteEpochsIgnored,
+    /// A leader whose high watermark is beyond the remote tier assumes that both have one history.
+    RemoteDivergenceIgnored,
+    /// Consumers get an error at offsets that no segment holds.
+    HoleNotSkipped,
+    /// A cluster changes an object store that another cluster has taken over.
+    OwnershipIgnored,
     /// Replay creates a deleted log again from its `Adopt` entry.
     DeletedLogRevived,
     /// Each replica removes tombstones and transaction markers without regard to the others.

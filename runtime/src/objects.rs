@@ -9,6 +9,7 @@ use std::future::Future;
 use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,8 +19,12 @@ use crate::sim::SimObjects;
 
 /// A listing returns this many objects unless it is the last page.
 pub const LIST_PAGE_OBJECTS: usize = 1_000;
-/// How long one request may take, including the retries of the backend.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long one request may take besides its transfer, including the retries of the backend.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// A request times out if the link is slower than this, in bytes per second: 1 Mbit/s.
+const LINK_RATE_MIN: u64 = 125_000;
+/// About the size of a full page of keys.
+const LISTING_BYTES: u64 = 400_000;
 
 /// Why a request to an object store failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,7 +61,7 @@ pub struct ObjectInfo {
     pub bytes: u64,
 }
 
-/// The pending result of a request. The request may continue after the future is dropped.
+/// The pending result of a request. Dropping it ends the transfer, but a write may still take effect.
 pub type ObjectFuture<T> = Pin<Box<dyn Future<Output = Result<T, ObjectError>> + Send>>;
 
 /// A real object store. No method may block: the work runs on threads of the backend. The methods
@@ -79,6 +84,8 @@ pub trait ObjectBackend: Send + Sync {
 pub struct ObjectStore {
     url: Arc<str>,
     kind: Kind,
+    /// The number of requests in flight, which share the link.
+    requests: Arc<AtomicU64>,
 }
 
 #[derive(Clone)]
@@ -96,12 +103,12 @@ impl fmt::Debug for ObjectStore {
 impl ObjectStore {
     /// Wraps a real store. `url` is shown to operators, so it must hold no credentials.
     pub fn real(url: &str, backend: Arc<dyn ObjectBackend>) -> Self {
-        Self { url: url.into(), kind: Kind::Real(backend) }
+        Self { url: url.into(), kind: Kind::Real(backend), requests: Arc::default() }
     }
 
     /// Wraps a simulated store.
     pub fn simulated(objects: &SimObjects) -> Self {
-        Self { url: "sim://".into(), kind: Kind::Sim(objects.clone()) }
+        Self { url: "sim://".into(), kind: Kind::Sim(objects.clone()), requests: Arc::default() }
     }
 
     /// The store's URL.
@@ -117,7 +124,10 @@ impl ObjectStore {
         pieces: Vec<Bytes>,
     ) -> Result<(), ObjectError> {
         match &self.kind {
-            Kind::Real(backend) => in_time(world, backend.put(key.to_owned(), pieces)).await,
+            Kind::Real(backend) => {
+                let bytes = pieces.iter().map(|piece| piece.len() as u64).sum();
+                self.in_time(world, bytes, backend.put(key.to_owned(), pieces)).await
+            }
             Kind::Sim(objects) => objects.put(world, key, &pieces).await,
         }
     }
@@ -131,13 +141,16 @@ impl ObjectStore {
         range: Range<u64>,
     ) -> Result<Bytes, ObjectError> {
         match &self.kind {
-            Kind::Real(backend) => in_time(world, backend.get_range(key.to_owned(), range)).await,
+            Kind::Real(backend) => {
+                let bytes = range.end.saturating_sub(range.start);
+                self.in_time(world, bytes, backend.get_range(key.to_owned(), range)).await
+            }
             Kind::Sim(objects) => objects.get_range(world, key, range).await,
         }
     }
 
     /// Lists up to [`LIST_PAGE_OBJECTS`] objects at any depth below `directory`, in key order,
-    /// starting after the key `after`. The listing may be stale.
+    /// starting after the key `after`. It includes every object that was written before the call.
     pub async fn list(
         &self,
         world: &World,
@@ -146,7 +159,12 @@ impl ObjectStore {
     ) -> Result<Vec<ObjectInfo>, ObjectError> {
         match &self.kind {
             Kind::Real(backend) => {
-                in_time(world, backend.list(directory.to_owned(), after.map(str::to_owned))).await
+                self.in_time(
+                    world,
+                    LISTING_BYTES,
+                    backend.list(directory.to_owned(), after.map(str::to_owned)),
+                )
+                .await
             }
             Kind::Sim(objects) => objects.list(world, directory, after).await,
         }
@@ -155,12 +173,72 @@ impl ObjectStore {
     /// Deletes objects. A key that does not exist is not an error.
     pub async fn delete(&self, world: &World, keys: Vec<String>) -> Result<(), ObjectError> {
         match &self.kind {
-            Kind::Real(backend) => in_time(world, backend.delete(keys)).await,
+            Kind::Real(backend) => self.in_time(world, LISTING_BYTES, backend.delete(keys)).await,
             Kind::Sim(objects) => objects.delete(world, keys).await,
+        }
+    }
+
+    /// Waits for a request that transfers up to `bytes`, for as long as the slowest supported link
+    /// needs if it is shared equally between the requests in flight.
+    async fn in_time<T>(
+        &self,
+        world: &World,
+        mut bytes: u64,
+        mut request: ObjectFuture<T>,
+    ) -> Result<T, ObjectError> {
+        let _counted = InFlight::count(&self.requests);
+        let mut wait = REQUEST_TIMEOUT;
+        loop {
+            match world.timeout(wait, &mut request).await {
+                Ok(outcome) => return outcome,
+                Err(_) if bytes == 0 => return Err(ObjectError::Timeout),
+                Err(_) => wait = Duration::from_secs(1),
+            }
+            let share = LINK_RATE_MIN / self.requests.load(Ordering::Relaxed).max(1);
+            bytes = bytes.saturating_sub(share.max(1));
         }
     }
 }
 
-async fn in_time<T>(world: &World, request: ObjectFuture<T>) -> Result<T, ObjectError> {
-    world.timeout(REQUEST_TIMEOUT, request).await.unwrap_or(Err(ObjectError::Timeout))
+/// Counts a request until it is dropped.
+struct InFlight<'a>(&'a AtomicU64);
+
+impl<'a> InFlight<'a> {
+    fn count(requests: &'a AtomicU64) -> Self {
+        requests.fetch_add(1, Ordering::Relaxed);
+        Self(requests)
+    }
+}
+
+impl Drop for InFlight<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sim::Sim;
+
+    #[test]
+    fn a_slow_upload_finishes_and_a_stalled_one_times_out() {
+        const PART: u64 = 16 << 20;
+        let played = Sim::new(1).run(|world| async move {
+            let store = ObjectStore::simulated(&SimObjects::default());
+            let timed = async || {
+                let (began, stalled) = (world.now(), Box::pin(std::future::pending()));
+                assert_eq!(
+                    store.in_time::<()>(&world, PART, stalled).await,
+                    Err(ObjectError::Timeout)
+                );
+                world.now().since(began).as_secs()
+            };
+            assert!((134..200).contains(&timed().await));
+            let _others = [(); 3].map(|()| InFlight::count(&store.requests));
+            // Four parts at once need 268 s at 2 Mbit/s.
+            assert!((537..600).contains(&timed().await));
+        });
+        played.unwrap();
+    }
 }

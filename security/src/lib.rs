@@ -4,6 +4,7 @@
 //! This crate does not depend on the broker or the cluster. Secrets use types whose `Debug` output
 //! is redacted.
 
+pub mod backup_key;
 pub mod base64;
 mod der;
 pub mod host;

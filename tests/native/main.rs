@@ -59,6 +59,7 @@ fn serving() -> &'static ServingInfo {
             any_file_system: true,
             client_metrics_decoder: None,
             object_storage: None,
+            backup_key: None,
             recorder: Default::default(),
             kafka_settings: BTreeMap::new(),
             authorization: None,

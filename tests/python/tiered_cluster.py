@@ -1,7 +1,10 @@
-"""MinIO, a fault proxy in front of it, and a cluster that uses them, for bench/scripts/tiering and
+"""MinIO behind a fault proxy, Azurite, and a cluster that uses them, for bench/scripts/tiering and
 tests/tiering/run. Failures raise SystemExit with a message."""
 
+import base64
+import email.utils
 import hashlib
+import hmac
 import http.client
 import http.server
 import json
@@ -9,11 +12,13 @@ import os
 import random
 import re
 import shutil
+import struct
 import subprocess
 import sys
 import threading
 import time
 
+from kafka_wire import Connection, compact, text
 from launcher import TARGET, Cluster, free_port, http_get, until
 
 MIB = 1 << 20
@@ -30,7 +35,8 @@ def size(text):
 
 
 class Proxy(http.server.ThreadingHTTPServer):
-    """Forwards HTTP to the port `target`, after `latency` seconds.
+    """Forwards HTTP to the port `target`, after `latency` seconds. If `upload_rate` is set, all
+    request bodies together arrive at that many bytes per second.
 
     `fault(method, path)` returns None or one of "500", "stall", "cut", "lose" and "stale".
     `observe(method, path, stage)` is called with the stages "before" and "after".
@@ -42,6 +48,7 @@ class Proxy(http.server.ThreadingHTTPServer):
     def __init__(self, target):
         super().__init__(("127.0.0.1", 0), ProxyHandler)
         self.target, self.latency, self.requests, self.lists = target, 0, [], {}
+        self.upload_rate, self.link = None, threading.Lock()
         self.heal()
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
@@ -60,7 +67,7 @@ class ProxyHandler(http.server.BaseHTTPRequestHandler):
     def forward(self):
         proxy, length = self.server, int(self.headers.get("Content-Length", 0))
         fault = proxy.fault(self.command, self.path)
-        body = self.rfile.read(length // 2 if fault == "cut" else length)
+        body = self.read_body(length // 2 if fault == "cut" else length)
         proxy.requests.append((self.command, self.path))
         proxy.observe(self.command, self.path, "before")
         time.sleep(30 if fault == "stall" else proxy.latency)
@@ -84,6 +91,17 @@ class ProxyHandler(http.server.BaseHTTPRequestHandler):
             self.respond(*result)
 
     do_GET = do_PUT = do_POST = do_DELETE = forward
+
+    def read_body(self, length):
+        proxy, body = self.server, bytearray()
+        while len(body) < length and (piece := self.rfile.read(min(length - len(body), 1 << 16))):
+            body += piece
+            if rate := proxy.upload_rate:
+                with proxy.link:
+                    time.sleep(len(piece) / rate)
+                # Lets the other connections take their turn.
+                time.sleep(0.001)
+        return bytes(body)
 
     def respond(self, status, headers, body):
         self.send_response_only(status)
@@ -137,6 +155,49 @@ class Store:
             self.server.wait()
 
 
+class AzureStore:
+    """An empty container of Azurite. The Azure variables are set in this process."""
+
+    proxy = root = None
+
+    def __init__(self, work):
+        shutil.rmtree(work, ignore_errors=True)
+        work.mkdir(parents=True)
+        program, port = TARGET / "tools/azurite/node_modules/.bin/azurite-blob", free_port()
+        if not program.exists():
+            sys.exit("Azurite is not installed; run ci/tools azurite")
+        account, key = "corelogtest", base64.b64encode(b"test key").decode()
+        self.server = subprocess.Popen(
+            [program, "--blobHost", "127.0.0.1", "--blobPort", str(port), "--location", work, "--silent",
+             "--disableTelemetry", "--skipApiVersionCheck"], env=dict(os.environ, AZURITE_ACCOUNTS=f"{account}:{key}"),
+            stdout=(work / "azurite.log").open("w"), stderr=subprocess.STDOUT)
+
+        def create_container():
+            headers = {"x-ms-date": email.utils.formatdate(usegmt=True), "x-ms-version": "2023-11-03"}
+            signed = "PUT" + "\n" * 12 + "".join(f"{name}:{value}\n" for name, value in headers.items())
+            signed += f"/{account}/{account}/{BUCKET}\nrestype:container"
+            signature = base64.b64encode(hmac.digest(base64.b64decode(key), signed.encode(), "sha256")).decode()
+            connection = http.client.HTTPConnection("127.0.0.1", port)
+            try:
+                connection.request("PUT", f"/{account}/{BUCKET}?restype=container",
+                                   headers={**headers, "Authorization": f"SharedKey {account}:{signature}"})
+                return connection.getresponse().status == 201
+            except OSError:
+                return False
+        until("Azurite has the container", create_container, 60)
+        self.url = f"az://{BUCKET}/tier"
+        os.environ.update(
+            AZURE_STORAGE_USE_EMULATOR="true", AZURITE_BLOB_STORAGE_URL=f"http://127.0.0.1:{port}",
+            AZURE_STORAGE_ACCOUNT_NAME=account, AZURE_STORAGE_ACCOUNT_KEY=key, NO_PROXY="127.0.0.1", no_proxy="127.0.0.1")
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.server.kill()
+        self.server.wait()
+
+
 def responds(address, path):
     try:
         return http_get(address, path) is not None
@@ -147,11 +208,11 @@ def responds(address, path):
 class TieredCluster(Cluster):
     """One coordinator and `count` brokers with new directories in `work`."""
 
-    def __init__(self, binary, work, url, count=1, memory="256MiB"):
+    def __init__(self, binary, work, url, count=1, memory="256MiB", interval_ms=1000, coordinators=1):
         config = work / "broker.toml"
         flags = ["--shards", 1, "--memory", memory, "--config", config, *(["--object-storage", url] if url else [])]
-        super().__init__(binary, work, [flags] * count)
-        config.write_text('journal = "64MiB"\n[defaults]\n"remote.log.manager.task.interval.ms" = 1000\n')
+        super().__init__(binary, work, [flags] * count, coordinators)
+        config.write_text(f'journal = "64MiB"\n[defaults]\n"remote.log.manager.task.interval.ms" = {interval_ms}\n')
 
     def create(self, topic, segment, local=None, replicas=1):
         """Creates a one-partition topic, which is tiered if it has a `local` retention in bytes."""
@@ -159,6 +220,20 @@ class TieredCluster(Cluster):
         if local is not None:
             settings += ["remote.storage.enable=true", f"local.retention.bytes={local}"]
         self.run("topic", "create", topic, "-p", 1, "-r", replicas, *(f"--set={it}" for it in settings))
+
+    def register(self, topic, partitions, segments):
+        """Creates a tiered topic whose partitions each list `segments` segments that have no objects."""
+        def string(value):
+            return struct.pack(">I", len(value)) + value.encode()
+        now = int(time.time() * 1000)
+        listed = b"".join(struct.pack(">IqqiQiqqQI", 0, it * 1000, it * 1000 + 1000, 0, it, 0, now, now, MIB, 1)
+                          for it in range(segments))
+        command = b"\0\x20" + random.randbytes(16) + string(topic) + struct.pack(">hI", 1, 1)
+        command += string("remote.storage.enable") + string("true") + struct.pack(">I", partitions)
+        command += (struct.pack(">iIqI", 1, 0, 0, segments) + listed) * partitions
+        with Connection(self.brokers[1].kafka, timeout=300) as connection:
+            # A repeated request changes nothing.
+            until(f"{topic} is registered", lambda: connection.call(10110, 0, b"\0" + compact(command) + b"\0")[5:7] == b"\0\0")
 
     def describe(self, topic):
         """Returns the partition's description and its leader's report on the tiers, merged."""
@@ -186,6 +261,43 @@ class TieredCluster(Cluster):
         producer.stdin.close()
         if producer.wait() != 0:
             sys.exit(f"cannot produce to {topic}")
+
+    def read_slowly(self, partitions, partition_bytes, bytes_per_second):
+        """Fills a new topic, and reads it from the store as Java's consumer does: up to 1 MiB of
+        each partition in turn, and then a pause. Returns the bytes downloaded per byte read."""
+        self.run("topic", "create", "replayed", "-p", partitions, "--set=remote.storage.enable=true",
+                 "--set=local.retention.ms=3000")
+        for index in range(partitions):
+            subprocess.run([self.binary, "produce", "replayed", "-p", str(index), "--chunk", "128KiB", "--quiet",
+                            "-b", self.bootstrap], input=b"x" * partition_bytes, check=True)
+        end = partition_bytes >> 17
+
+        def local_starts():
+            return [it["local_start_offset"] for it in json.loads(self.run("topic", "describe", "replayed", "--json"))["tiers"]]
+        until("the records leave the disk", lambda: local_starts() == [end] * partitions, 600)
+        offsets, total = dict.fromkeys(range(partitions), 0), 0
+        before = self.metric("corelog_object_store_downloaded_bytes_total")
+        with Connection(self.brokers[1].kafka) as connection:
+            while offsets:
+                request = struct.pack(">iiiibi", -1, 500, 1, 50 * MIB, 0, 1) + text("replayed") + struct.pack(">i", len(offsets))
+                request += b"".join(struct.pack(">iqi", index, offset, MIB) for index, offset in offsets.items())
+                response, position, fetched = connection.call(1, 4, request), 12 + len(text("replayed")), 0
+                while position < len(response):
+                    index, error, size = struct.unpack_from(">ih20xi", response, position)
+                    if error:
+                        sys.exit(f"the fetch of partition {index} failed with error {error}")
+                    position, stop, fetched = position + 30, position + 30 + size, fetched + size
+                    while position < stop:
+                        base, length, last = struct.unpack_from(">qi11xi", response, position)
+                        position += 12 + length
+                        # A partition that has returned records goes to the end of the next request.
+                        del offsets[index]
+                        offsets[index] = base + last + 1
+                    if offsets[index] >= end:
+                        del offsets[index]
+                total += fetched
+                time.sleep(fetched / bytes_per_second)
+        return (self.metric("corelog_object_store_downloaded_bytes_total") - before) / total
 
     def bench(self, kind, topic, *flags):
         """Starts `corelog bench`, and returns a function that waits for its result."""

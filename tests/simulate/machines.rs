@@ -267,7 +267,7 @@ pub(crate) fn only_broker(id: u8) -> BrokerConfig {
     }
 }
 
-fn broker_config(id: u8, shards: usize) -> BrokerConfig {
+pub(crate) fn broker_config(id: u8, shards: usize) -> BrokerConfig {
     let member = ClusterNode::Broker(id);
     let coordinators = coordinators().map(|it| it.address(QUORUM).to_string()).collect();
     // Use a short lag time so that a partially isolated follower leaves the ISR within a short
@@ -299,6 +299,7 @@ fn broker_config(id: u8, shards: usize) -> BrokerConfig {
         any_file_system: false,
         client_metrics_decoder: None,
         object_storage: None,
+        backup_key: None,
         recorder: Default::default(),
         kafka_settings: settings.into(),
         authorization: None,

@@ -3,7 +3,8 @@
 //!
 //! In each schedule, clients use a random mix of topics ([`mix`]) while faults are injected
 //! ([`fault_injector`]) and an operator acts ([`operator`]). Then all faults are healed, and every
-//! replica is read as the leader and compared with a model ([`verify`]).
+//! replica is read as the leader and compared with a model ([`verify`]). Every fourth seed also
+//! runs a schedule in which whole clusters are lost and recovered ([`disaster`]).
 
 #![expect(clippy::panic, reason = "any violation ends the run and reports the seed")]
 
@@ -12,6 +13,7 @@ mod absence;
 mod availability;
 mod coverage;
 mod damage;
+mod disaster;
 mod disks;
 mod fault;
 mod fault_injector;
@@ -82,7 +84,8 @@ struct Options {
     /// Run only the schedule with this seed. Set CORELOG_LOG=info to see its events.
     #[arg(long)]
     seed: Option<u64>,
-    /// Inject only the faults and actions whose name contains this text, such as "disk".
+    /// Inject only the faults and actions whose name contains this text, such as "disk". With
+    /// "disaster", run only the schedules that lose and recover whole clusters.
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     only: String,
     /// Instead of schedules, send this fixed request script to one broker, for instruction counting
@@ -138,7 +141,8 @@ fn main() -> ExitCode {
         fetch_script::play(chosen, &options.fetch, options.requests);
         return ExitCode::SUCCESS;
     }
-    let names = FAULTS.iter().map(|it| it.2).chain(ACTIONS.iter().map(|it| it.2));
+    let names =
+        FAULTS.iter().map(|it| it.2).chain(ACTIONS.iter().map(|it| it.2)).chain([disaster::NAME]);
     if !names.into_iter().any(|name| name.contains(&options.only)) {
         print_line(&format!("no fault has {:?} in its name", options.only));
         return ExitCode::FAILURE;
@@ -251,8 +255,12 @@ fn report(totals: &Totals, took: Duration, only: &str) -> ExitCode {
     totals.coverage.table().iter().for_each(|line| print_line(line));
     let names = FAULTS.iter().map(|(_, number, name)| (*name, *number));
     let names = names.chain(load::LIMIT_MARKS.map(|name| (name, "")));
-    let missing: Vec<_> =
-        names.filter(|it| it.0.contains(only) && !totals.marks.contains_key(it)).collect();
+    let names = names.filter(|it| it.0.contains(only));
+    let disasters = disaster::marks().filter(|_| only.is_empty() || only == disaster::NAME);
+    let missing: Vec<_> = names
+        .chain(disasters.map(|name| (name, "")))
+        .filter(|it| !totals.marks.contains_key(it))
+        .collect();
     print_line(&format!(
         "committed {} transactions, all or nothing of each there",
         totals.transactions
@@ -271,7 +279,7 @@ fn report(totals: &Totals, took: Duration, only: &str) -> ExitCode {
         return ExitCode::FAILURE;
     }
     // A single short schedule may commit no transaction, but a long run must.
-    if totals.schedules >= FAULTS_FROM && totals.transactions == 0 {
+    if totals.schedules >= FAULTS_FROM && totals.transactions == 0 && only != disaster::NAME {
         print_line("no transaction was committed");
         return ExitCode::FAILURE;
     }

@@ -19,7 +19,7 @@ use crate::load::{Load, Role, SHARE_GROUP, Writer, connect, create_limits_topic,
 use crate::machines::{Machines, all_nodes};
 use crate::mix::{Mix, pick};
 use crate::witness::Witness;
-use crate::{HERE, Totals, operator, tiering, verify};
+use crate::{HERE, Totals, disaster, operator, tiering, verify};
 
 /// Virtual time within which every partition must accept records again after healing.
 const PROGRESS: Duration = Duration::from_secs(40);
@@ -28,12 +28,26 @@ const SCHEDULE_TIMEOUT: Duration = Duration::from_secs(1_200);
 /// The most messages per second from one node to another. The load needs far fewer.
 const SENDS_MAX: u64 = 1_000;
 
-/// Runs one schedule and panics on any violation.
+/// Runs the schedules of one seed and panics on any violation.
 pub(crate) fn run(seed: u64, only: &str) -> Totals {
+    if only == disaster::NAME {
+        return Totals { schedules: 1, ..play(seed, disaster::simulate) };
+    }
+    let mut totals = play(seed, |sim, world| simulate_cluster(sim, world, only.to_owned()));
+    if only.is_empty() && seed.is_multiple_of(4) {
+        totals.add(play(seed, disaster::simulate));
+    }
+    totals
+}
+
+fn play<F: Future<Output = Totals> + 'static>(
+    seed: u64,
+    schedule: impl FnOnce(Sim, World) -> F,
+) -> Totals {
     let sim = Sim::new(seed);
     HERE.replace(Some(sim.clone()));
     let result = sim.run(|world| {
-        let schedule = simulate_cluster(sim.clone(), world.clone(), only.to_owned());
+        let schedule = schedule(sim.clone(), world.clone());
         async move { world.timeout(SCHEDULE_TIMEOUT, schedule).await }
     });
     let result = result.unwrap_or_else(|stuck| panic!("{stuck}"));

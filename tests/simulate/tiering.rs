@@ -41,7 +41,6 @@ impl StoreFaults {
                     stall: percent(),
                     lose_response: percent(),
                     corrupt: percent(),
-                    stale_list: percent(),
                 };
                 tracing::info!(?faults, "the object store changes");
                 store.set_faults(faults);

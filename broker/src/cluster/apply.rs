@@ -311,7 +311,7 @@ impl Shard {
         let config = self.config_of(image, topic, configs);
         if self.partition(id).is_none() {
             // A log that is neither led nor followed must not keep the default retention.
-            log.configure(settings::log_config(&config));
+            log.configure(unled_config(&config, Some(assignment)));
             if assignment.replicas.len() > 1 {
                 // Nor may it compact or delete records that the next leader can still truncate.
                 log.update_high_watermark(log.high_watermark());
@@ -328,7 +328,7 @@ impl Shard {
                 }
                 // This broker may have been the leader in an older epoch.
                 self.partition(id).iter().for_each(|before| before.resign());
-                if self.restart_after_remote_tier(&log) {
+                if self.awaits_object_store(&log, assignment.leader_epoch) {
                     return self.resign(topic, id);
                 }
                 // The new leader epoch must reach the disk before any record appended in it.
@@ -409,7 +409,10 @@ impl Shard {
                     partition.update_assignment(self, assignment);
                 }
             } else if let Some(log) = self.store.log(id) {
-                log.configure(settings::log_config(&self.config_of(&image, topic, configs)));
+                log.configure(unled_config(
+                    &self.config_of(&image, topic, configs),
+                    topic.partition(id.index),
+                ));
             }
             self.world.yield_after(count).await;
         }
@@ -423,6 +426,15 @@ impl Shard {
         let config = Rc::new(settings::topic_config(self, image, topic));
         configs.insert(topic.configs.clone(), Rc::clone(&config));
         config
+    }
+}
+
+/// The config of a log that this shard does not lead. Until its first election after a quorum
+/// recovery, nothing expires: the object store may yet show that retention was extended.
+fn unled_config(config: &TopicConfig, assignment: Option<&metadata::Partition>) -> LogConfig {
+    match assignment.is_some_and(metadata::recovery::awaits_log_ends) {
+        true => LogConfig { retention_ms: -1, ..LogConfig::default() },
+        false => settings::log_config(config),
     }
 }
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use client::ClientError;
 use futures_lite::future::or;
-use metadata::control::{Command, Reply};
+use metadata::control::{COMMAND_BYTES_MAX, Command, CommandError, Reply};
 use metadata::image::Partition;
 use metadata::record::{BrokerRecord, BrokerState};
 use protocol::native::cluster::{
@@ -308,7 +308,14 @@ impl ControllerLink {
         let payload = Bytes::from(payload);
         let header =
             DecideRequest { timeout_ms: u32::try_from(REQUEST_TIMEOUT.as_millis()).unwrap_or(0) };
-        let bytes = payload.len();
+        let (bytes, limit) = (payload.len(), COMMAND_BYTES_MAX);
+        if bytes > limit / 5 * 4 {
+            tracing::warn!(
+                bytes,
+                limit,
+                "a command to the controller exceeds 80% of its size limit"
+            );
+        }
         let call = self.requests.call(2 * REQUEST_TIMEOUT, payload, |correlation, encoder| {
             header.encode(bytes, correlation, encoder)
         });
@@ -370,6 +377,13 @@ impl ControllerLink {
                 }
                 Err(ClientError::Rejected { code: ErrorCode::NotController, .. }) => {
                     return Err(ChangeError::NoController("none is elected or reachable".into()));
+                }
+                Err(ClientError::Rejected {
+                    code: code @ (ErrorCode::PolicyViolation | ErrorCode::MessageTooLarge),
+                    message,
+                }) => {
+                    let error = CommandError::new(code, message.unwrap_or_default());
+                    return Err(ChangeError::Rejected(error));
                 }
                 Err(error) => return Err(ChangeError::NoController(error.to_string())),
             }

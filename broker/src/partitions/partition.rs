@@ -327,11 +327,20 @@ impl Partition {
             let text = "the request's earlier batches took too long to decompress; retry this one";
             return retriable(ErrorCode::RequestTimedOut, Some(text.to_owned()));
         }
-        if self.is_replicated() && request.records.len() > PAYLOAD_BYTES_MAX {
-            // The batch would not fit into a replication frame.
-            return Err(ErrorCode::MessageTooLarge.into());
-        }
         Ok(())
+    }
+
+    /// Rejects a batch that would not fit into a replication frame, if there are followers.
+    #[cold]
+    fn check_large_batch(&self, bytes: usize) -> Result<(), ProduceError> {
+        static WARNING: std::sync::Once = std::sync::Once::new();
+        WARNING.call_once(|| {
+            tracing::warn!(partition = %self.id, bytes, limit = PAYLOAD_BYTES_MAX, "a batch exceeds 80% of the size that can be replicated; a partition with a larger batch cannot get another replica");
+        });
+        match self.is_replicated() && bytes > PAYLOAD_BYTES_MAX {
+            true => Err(ErrorCode::MessageTooLarge.into()),
+            false => Ok(()),
+        }
     }
 
     /// Checks the batch's producer and appends the batch to the log, which assigns its offsets.
@@ -350,6 +359,9 @@ impl Partition {
             memory = None;
         }
         let batch = recompressed.as_ref().unwrap_or(received);
+        if batch.bytes().len() > PAYLOAD_BYTES_MAX / 5 * 4 {
+            self.check_large_batch(batch.bytes().len())?;
+        }
         if batch.is_transactional() {
             self.check_transaction(shard, batch, origin)?;
         }

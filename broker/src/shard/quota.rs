@@ -154,6 +154,7 @@ fn throttled_reply(command: &Command, wait: Duration) -> Option<Reply> {
         | Command::ChangeRemoteLog(_)
         | Command::RemoveRemoteLogs(_)
         | Command::RestoreTieredTopic(_)
+        | Command::Tiering(_)
         | Command::Elect { .. }
         | Command::Reassign(_)
         | Command::RemoveBroker(_)

@@ -9,21 +9,28 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::TopicPartition;
+use client::tiering::ObjectReader;
+use inspect::tiering::StoreProblem;
+use metadata::remote::ownership::StoreClaim;
+use protocol::{LeaderEpoch, TopicPartition};
 use runtime::sync::Semaphore;
 use runtime::{Nanos, ObjectError, ObjectInfo, ObjectStore, World};
 
 pub(crate) mod cache;
+pub(crate) mod progress;
 
 use cache::RemoteCache;
+use progress::LeaderProgress;
 
 /// The work on a partition's remote tier that can fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Activity {
+    Recovery,
     Upload,
+    Snapshot,
     Read,
     Retention,
-    Deletion,
+    Housekeeping,
 }
 
 impl Activity {
@@ -33,7 +40,13 @@ impl Activity {
             Self::Upload => "failed to upload a segment; it stays on the local disk; retrying",
             Self::Read => "failed to read from the object store; consumers of those offsets wait",
             Self::Retention => "failed to apply retention to a tiered partition; retrying",
-            Self::Deletion => "failed to delete unused objects from the object store; retrying",
+            Self::Housekeeping => {
+                "failed to write a manifest or a checkpoint, or to delete unused objects; retrying"
+            }
+            Self::Recovery => {
+                "failed to recover a partition from the object store; it stays offline; retrying"
+            }
+            Self::Snapshot => "failed to write a snapshot of a compacted partition; retrying",
         }
     }
 }
@@ -73,21 +86,25 @@ impl RateLimit {
     }
 }
 
-/// Where the uploads and deletions of a partition that this shard leads have got to.
-#[derive(Debug, Default)]
-pub(crate) struct LeaderProgress {
-    /// Whether an upload task is running.
-    pub(crate) is_uploading: Cell<bool>,
-    /// Whether the store was searched for segments between the remote log and the local one.
-    pub(crate) is_gap_searched: Cell<bool>,
-    /// Since when an upload has been due without any being committed.
-    pub(crate) lagging_since: Cell<Option<Nanos>>,
-    /// Whether this leader has committed an upload since its last failed one.
-    pub(crate) is_upload_clean: Cell<bool>,
-    /// The generation and start offset up to which expired objects are deleted.
-    pub(crate) swept: Cell<(u32, i64)>,
-    /// When all objects of the partition were last checked for orphans; `None` if a check is due.
-    pub(crate) checked_at: Cell<Option<Nanos>>,
+/// What a shard has found out about the cluster's right to change the object store.
+#[derive(Default)]
+pub(crate) struct StoreAccess {
+    /// When the latest check began, and the problem that it found.
+    pub(crate) checked: RefCell<Option<(Nanos, Option<StoreProblem>)>>,
+    /// Whether the latest check that got a response found the store to be the cluster's.
+    pub(crate) is_verified: Cell<bool>,
+    /// The cluster's claim when this broker started; `None` until the controller has confirmed it.
+    pub(crate) claim_at_start: Cell<Option<Option<StoreClaim>>>,
+    /// The newest claim of the cluster that this one was recovered from, since when it has been the
+    /// newest, and how many it has replaced.
+    pub(crate) predecessor: Cell<Option<(StoreClaim, Nanos, u32)>>,
+}
+
+impl StoreAccess {
+    /// The problem that the latest check found.
+    pub(crate) fn problem(&self) -> Option<StoreProblem> {
+        self.checked.borrow().as_ref()?.1.clone()
+    }
 }
 
 /// One shard's state for tiered topics. It allocates nothing more until a topic is tiered.
@@ -100,8 +117,22 @@ pub(crate) struct Tiering {
     /// Limits concurrent leader epoch lookups in the remote tier. Too many would share the download
     /// bandwidth and all time out.
     pub(crate) epoch_lookups: Semaphore,
-    /// The logs that are being restarted at the end of their remote tier.
+    pub(crate) access: StoreAccess,
+    /// Lets one task at a time check the access.
+    pub(crate) access_lock: Semaphore,
+    /// The logs that are being compared with their remote tier, restarted at its end, or loaded
+    /// from a snapshot. Their role does not change meanwhile.
     pub(crate) restarting: RefCell<BTreeSet<TopicPartition>>,
+    /// The logs whose records match their remote tier although their epoch cache does not, each
+    /// with the leader epoch that may now begin.
+    pub(crate) compared: RefCell<BTreeSet<(TopicPartition, LeaderEpoch)>>,
+    /// Below the format level of recoveries: whether the store has been searched for the segments
+    /// of a partition that waits to be led.
+    pub(crate) searches: RefCell<BTreeMap<TopicPartition, bool>>,
+    /// On shard 0: whether the topics have regained the settings that a quorum recovery lost.
+    pub(crate) is_rolled_forward: Cell<bool>,
+    /// On shard 0: why the latest backup or the roll forward failed.
+    pub(crate) backup_error: RefCell<Option<String>>,
     /// By partition and leader epoch.
     pub(crate) progress: RefCell<BTreeMap<(TopicPartition, i32), Rc<LeaderProgress>>>,
     pub(crate) errors: RefCell<BTreeMap<(TopicPartition, Activity), String>>,
@@ -117,7 +148,13 @@ impl Tiering {
     ) -> Rc<Self> {
         Rc::new(Self {
             world,
+            is_rolled_forward: Cell::new(store.is_none()),
             store,
+            access: StoreAccess::default(),
+            access_lock: Semaphore::new(1),
+            compared: RefCell::default(),
+            searches: RefCell::default(),
+            backup_error: RefCell::default(),
             cache: RemoteCache::new(cache_bytes),
             upload_limit: RateLimit::default(),
             download_limit: RateLimit::default(),
@@ -165,13 +202,14 @@ impl Tiering {
         if let Err(error) = self.store() {
             return Some(error.to_string());
         }
-        let all = (partition, Activity::Upload)..=(partition, Activity::Deletion);
-        self.errors.borrow().range(all).next().map(|(_, error)| error.clone())
+        let all = (partition, Activity::Recovery)..=(partition, Activity::Housekeeping);
+        let own = || self.errors.borrow().range(all).next().map(|(_, error)| error.clone());
+        self.access.problem().map(|it| it.to_string()).or_else(own)
     }
 
     fn store(&self) -> Result<&ObjectStore, ObjectError> {
-        let missing = "this broker has no object store: start it with --object-storage";
-        self.store.as_ref().ok_or_else(|| ObjectError::Permanent(missing.to_owned()))
+        let missing = || ObjectError::Permanent(StoreProblem::NotConfigured.to_string());
+        self.store.as_ref().ok_or_else(missing)
     }
 
     fn metered<T>(&self, outcome: Result<T, ObjectError>) -> Result<T, ObjectError> {
@@ -184,28 +222,18 @@ impl Tiering {
 
     /// See [`ObjectStore::put`].
     pub(crate) async fn put(&self, key: &str, pieces: Vec<Bytes>) -> Result<(), ObjectError> {
-        let bytes = pieces.iter().map(|piece| piece.len() as u64).sum();
-        self.upload_limit.wait(&self.world, bytes).await;
+        self.upload_limit
+            .wait(&self.world, pieces.iter().map(|piece| piece.len() as u64).sum())
+            .await;
+        self.put_now(key, pieces).await
+    }
+
+    /// Like [`Self::put`], for a small object that must not wait for the rate limit.
+    pub(crate) async fn put_now(&self, key: &str, pieces: Vec<Bytes>) -> Result<(), ObjectError> {
+        let bytes: u64 = pieces.iter().map(|piece| piece.len() as u64).sum();
         self.metered(self.store()?.put(&self.world, key, pieces).await)?;
         self.count(|it| it.uploaded_bytes += bytes);
         Ok(())
-    }
-
-    /// See [`ObjectStore::get_range`].
-    pub(crate) async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
-        let bytes = self.metered(self.store()?.get_range(&self.world, key, range).await)?;
-        self.count(|it| it.downloaded_bytes += bytes.len() as u64);
-        self.download_limit.wait(&self.world, bytes.len() as u64).await;
-        Ok(bytes)
-    }
-
-    /// See [`ObjectStore::list`].
-    pub(crate) async fn list(
-        &self,
-        directory: &str,
-        after: Option<&str>,
-    ) -> Result<Vec<ObjectInfo>, ObjectError> {
-        self.metered(self.store()?.list(&self.world, directory, after).await)
     }
 
     /// See [`ObjectStore::delete`].
@@ -214,5 +242,22 @@ impl Tiering {
             return Ok(());
         }
         self.metered(self.store()?.delete(&self.world, keys).await)
+    }
+}
+
+impl ObjectReader for Tiering {
+    async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
+        let bytes = self.metered(self.store()?.get_range(&self.world, key, range).await)?;
+        self.count(|it| it.downloaded_bytes += bytes.len() as u64);
+        self.download_limit.wait(&self.world, bytes.len() as u64).await;
+        Ok(bytes)
+    }
+
+    async fn list(
+        &self,
+        directory: &str,
+        after: Option<&str>,
+    ) -> Result<Vec<ObjectInfo>, ObjectError> {
+        self.metered(self.store()?.list(&self.world, directory, after).await)
     }
 }

@@ -1,6 +1,7 @@
-//! The errors of uploads and backups.
+//! The errors of the background work on the object store.
 
-use metadata::DecodeError;
+use client::tiering::ReadError as ObjectReadError;
+use inspect::tiering::StoreProblem;
 use metadata::control::CommandError;
 use protocol::ErrorCode;
 use runtime::{BlockingPanicked, ObjectError};
@@ -8,16 +9,24 @@ use storage::ReadError;
 
 use crate::shard::ShardGone;
 
-/// Why an upload or a backup failed. The next attempt starts from the beginning.
+/// Why work on the object store failed. The next attempt starts from the beginning.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum TieringError {
     #[error(transparent)]
     Store(#[from] ObjectError),
-    #[error("cannot read {key}: {error}")]
-    UnreadableIndex { key: String, error: ObjectError },
-    #[error("cannot use {key}: {error}; repair or delete it")]
-    CorruptIndex { key: String, error: DecodeError },
-    #[error("cannot commit the upload: {}", .0.message)]
+    #[error(transparent)]
+    Object(#[from] ObjectReadError),
+    #[error("{0}")]
+    Access(StoreProblem),
+    #[error("a {0} would be too large to be read")]
+    TooLarge(&'static str),
+    #[error("compaction overtook the snapshot; raise the topic's delete.retention.ms")]
+    Overtaken,
+    #[error("cannot load the snapshot: {0}")]
+    Load(String),
+    #[error("cannot encrypt the credentials")]
+    Encrypt,
+    #[error("cannot change the metadata: {}", .0.message)]
     Commit(#[from] CommandError),
     #[error("this broker no longer leads the partition")]
     NotLeader,
@@ -31,4 +40,18 @@ pub(super) enum TieringError {
     Shard(#[from] ShardGone),
     #[error(transparent)]
     Encode(#[from] BlockingPanicked),
+}
+
+impl From<StoreProblem> for TieringError {
+    fn from(problem: StoreProblem) -> Self {
+        Self::Access(problem)
+    }
+}
+
+impl TieringError {
+    /// The text to record for a partition. `None` if the error is not the partition's own: a
+    /// problem with the store is reported once for the broker.
+    pub(super) fn of_partition(&self) -> Option<String> {
+        (!matches!(self, Self::Access(_) | Self::NotLeader)).then(|| self.to_string())
+    }
 }

@@ -2,6 +2,8 @@
 
 use openmetrics::Page;
 
+use super::recovery::is_pending_here;
+use super::report::describe_partition;
 use crate::shard::Shard;
 
 /// Adds one shard's values to the page.
@@ -29,7 +31,7 @@ pub(crate) fn collect(shard: &Shard, page: &mut Page) {
         ),
         (
             "corelog_tiering_failures_total",
-            "Failed uploads, remote reads, deletions and backups.",
+            "Failed uploads, remote reads, deletions, snapshots, backups and recoveries.",
             counts.failures,
         ),
         (
@@ -40,7 +42,10 @@ pub(crate) fn collect(shard: &Shard, page: &mut Page) {
     ] {
         page.counter(name, help, &[], value as f64);
     }
-    let partitions = super::describe(shard, None);
+    let (image, led) = (shard.view.image(), shard.partitions());
+    let partitions: Vec<_> =
+        led.iter().filter_map(|it| describe_partition(shard, &image, it)).collect();
+    let recovering = image.pending_recoveries().filter(|(id, _)| is_pending_here(shard, *id));
     for (name, help, value) in [
         (
             "corelog_tiering_upload_lag_bytes",
@@ -53,6 +58,16 @@ pub(crate) fn collect(shard: &Shard, page: &mut Page) {
             partitions.iter().map(|it| it.remote_bytes).sum(),
         ),
         (
+            "corelog_tiering_partitions_with_missing_offsets",
+            "Partitions that this broker leads and that have offsets in neither tier.",
+            partitions.iter().filter(|it| it.missing_offsets.is_some()).count() as u64,
+        ),
+        (
+            "corelog_tiering_recovering_partitions",
+            "Partitions that are offline until this broker has recovered them from the object store.",
+            recovering.count() as u64,
+        ),
+        (
             "corelog_tiering_cache_bytes",
             "Memory that holds data from the object store.",
             shard.tiering.cache.bytes(),
@@ -60,6 +75,12 @@ pub(crate) fn collect(shard: &Shard, page: &mut Page) {
     ] {
         page.gauge(name, help, &[], value as f64);
     }
+    page.gauge(
+        "corelog_object_store_blocked",
+        "1 if the object store is unavailable, is the wrong one, or belongs to another cluster.",
+        &[("shard", &shard.id)],
+        f64::from(shard.tiering.access.problem().is_some()),
+    );
     let lag_ms = partitions.iter().map(|it| it.upload_lag_ms).max().unwrap_or(0);
     page.gauge(
         "corelog_tiering_upload_lag_seconds",

@@ -4,13 +4,16 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use metadata::config::TieringConfig;
-use metadata::remote::RemoteLog;
+use metadata::record::{BrokerState, DiskState};
+use metadata::remote::manifest::Manifest;
+use metadata::remote::{Entry, RemoteLog, segments_from};
 use protocol::mutation::{self, Bug};
 use storage::SegmentSummary;
 
 use crate::partitions::partition::Partition;
 use crate::partitions::tiered;
 use crate::shard::Shard;
+use crate::shard::tiering::progress::OldestSegments;
 
 /// Small local segments that are due together become one remote segment of up to this size.
 const MERGED_BYTES_MAX: u64 = 64 << 20;
@@ -18,6 +21,12 @@ const MERGED_BYTES_MAX: u64 = 64 << 20;
 /// The state of both tiers of a partition at one moment, on its leader.
 pub(super) struct Tiers {
     pub(super) remote: Rc<RemoteLog>,
+    /// The first segments of the first manifest, if the leader has read them.
+    pub(super) oldest: Option<Rc<OldestSegments>>,
+    /// Whether the store that this broker uses is known to hold the remote segments.
+    pub(super) is_store_verified: bool,
+    /// `Low` or `Full` if that is the state of the disk of a replica.
+    pub(super) disk: DiskState,
     pub(super) local: Vec<SegmentSummary>,
     pub(super) local_start: i64,
     /// The records below this offset are committed and on this broker's disk.
@@ -36,8 +45,20 @@ impl Tiers {
         let (topic, log) = (partition.config(), &partition.log);
         let config = topic.tiering?;
         let committed = partition.high_watermark().min(log.durable_offset().get());
+        let (id, image) = (partition.id, shard.view.image());
+        let remote = tiered::remote_log(shard, id).unwrap_or_default();
+        let progress = shard.tiering.progress.borrow();
+        let oldest =
+            progress.get(&(id, partition.epoch().get())).and_then(|it| it.oldest.borrow().clone());
+        let replicas = image.partition(id.topic, id.index).into_iter().flat_map(|it| &it.replicas);
+        let running = replicas
+            .filter(|it| image.broker(**it).is_some_and(|it| it.state != BrokerState::Fenced));
+        let disks = running.map(|it| image.disk_state(*it)).filter(|it| it.needs_space());
         Some(Self {
-            remote: tiered::remote_log(shard, partition.id).unwrap_or_default(),
+            oldest: oldest.filter(|it| it.is_current(&remote)),
+            remote,
+            is_store_verified: shard.tiering.access.is_verified.get(),
+            disk: disks.max_by_key(|it| *it == DiskState::Full).unwrap_or(DiskState::Healthy),
             local: log.segments(),
             local_start: log.log_start_offset().get(),
             committed,
@@ -62,6 +83,7 @@ impl Tiers {
             newer_bytes -= segment.bytes;
             let TieringConfig { copy_disabled, copy_lag_ms, copy_lag_bytes, .. } = self.config;
             let is_due = copy_lag_ms == Some(0)
+                || self.disk.needs_space()
                 || self.is_older(segment.newest_ms, copy_lag_ms)
                 || copy_lag_bytes.is_some_and(|lag| newer_bytes >= lag);
             segment.is_sealed && is_due && !copy_disabled
@@ -87,10 +109,23 @@ impl Tiers {
         Some((self.remote.next().max(self.local_start)..end, bytes))
     }
 
+    /// The number and the total size of the first manifest's deleted segments, if they are known.
+    pub(super) fn deleted_in_manifest(&self) -> (u64, u64) {
+        self.oldest.as_ref().map_or((0, 0), |it| it.deleted(self.remote.start()))
+    }
+
+    /// The first manifest, if its segments are needed and not known.
+    pub(super) fn manifest_to_read(&self) -> Option<&Manifest> {
+        let first = self.remote.manifests().first().filter(|_| self.oldest.is_none())?;
+        let has_limit = self.retention_ms.or(self.retention_bytes).is_some();
+        (has_limit || first.name.base < self.remote.start()).then_some(first)
+    }
+
     /// The new start of the partition, if `retention.ms` or `retention.bytes` deletes anything.
     ///
     /// Each offset counts once (KAFKA-20732). A local segment that is partly uploaded does not
-    /// count at all, because too small a size only delays deletion.
+    /// count at all, because too small a size only delays deletion. The segments of a manifest
+    /// expire together, except those that have been read.
     pub(super) fn expired_until(&self) -> Option<i64> {
         let next = self.remote.next();
         let counted = |it: &SegmentSummary| {
@@ -99,13 +134,22 @@ impl Tiers {
             if counts { it.bytes } else { 0 }
         };
         let mut size = self.remote.bytes() + self.local.iter().map(counted).sum::<u64>();
-        let remote = self.remote.segments_from(i64::MIN);
-        let remote = remote.map(|it| (it.name.end, it.bytes, it.newest_ms()));
+        let oldest = self
+            .oldest
+            .as_ref()
+            .map_or(&[][..], |it| segments_from(&it.segments, self.remote.start()));
+        let deleted = self.deleted_in_manifest().1;
+        size = size.saturating_sub(deleted);
+        let mut before = deleted + oldest.iter().map(|it| it.bytes).sum::<u64>();
+        let entries = self.remote.entries_from(i64::MIN).map(|it| {
+            (it.name().end, it.bytes().saturating_sub(std::mem::take(&mut before)), it.newest_ms())
+        });
+        let remote = oldest.iter().map(|it| (it.name.end, it.bytes, it.newest_ms())).chain(entries);
         let local = self.local.iter().filter(|it| it.end > next);
         let local = local.take_while(|it| it.is_sealed && it.end <= self.committed);
         let all = remote.chain(local.map(|it| (it.end, counted(it), it.newest_ms)));
         let expired = all.take_while(|&(_, bytes, newest_ms)| {
-            size -= bytes;
+            size = size.saturating_sub(bytes);
             self.is_older(newest_ms, self.retention_ms)
                 || self.retention_bytes.is_some_and(|limit| size >= limit)
         });
@@ -113,21 +157,28 @@ impl Tiers {
     }
 
     /// The new local start, if it advances. Every offset below it is deleted from both tiers, or is
-    /// in a remote segment that the metadata lists.
+    /// below the end of the remote tier. If a replica's disk is low, one more segment is deleted than
+    /// local retention asks for, and if it is full, all are.
     pub(super) fn next_local_start(&self) -> Option<i64> {
         let mut start = self.local_start.max(self.remote.start());
         let mut size: u64 = self.local.iter().map(|it| it.bytes).sum();
+        let mut is_low = self.disk == DiskState::Low;
         for segment in self.local.iter().take_while(|it| it.is_sealed) {
             size -= segment.bytes;
             if segment.end <= start {
                 continue;
             }
-            let is_uploaded = self.remote.covers(start..segment.end)
+            let is_uploaded = self.is_store_verified && segment.end <= self.remote.next()
                 || mutation::on(Bug::UnuploadedSegmentDeleted);
-            let copy = self.remote.segment_at(segment.end - 1);
-            let newest_ms = copy.map_or(i64::MAX, |it| it.uploaded_ms).min(segment.newest_ms);
-            let is_expired = self.is_older(newest_ms, self.config.local_retention_ms)
-                || self.config.local_retention_bytes.is_some_and(|limit| size >= limit);
+            let copied_ms = self.remote.entry_at(segment.end - 1).map_or(i64::MAX, |it| match it {
+                Entry::Segment(copy) => copy.uploaded_ms,
+                Entry::Manifest(manifest) => manifest.newest_ms,
+            });
+            let is_expired = self
+                .is_older(copied_ms.min(segment.newest_ms), self.config.local_retention_ms)
+                || self.config.local_retention_bytes.is_some_and(|limit| size >= limit)
+                || self.disk == DiskState::Full
+                || std::mem::take(&mut is_low);
             if !is_uploaded || !is_expired || segment.end > self.committed {
                 break;
             }

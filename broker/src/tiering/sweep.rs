@@ -3,149 +3,281 @@
 //! An object is never deleted merely because the metadata does not mention its topic. A cluster
 //! that has lost its metadata, or that shares the bucket with another one, so deletes nothing.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use client::tiering::ObjectReader;
+use metadata::Image;
 use metadata::control::Command;
-use metadata::record::BrokerState;
-use metadata::remote::RemoteLog;
-use metadata::remote::objects::{ObjectKey, partition_directory, topic_directory};
+use metadata::recovery::generation;
+use metadata::remote::objects::{Namespace, ObjectKey, Part};
+use metadata::remote::{Entry, RemoteLog};
 use protocol::{TopicId, TopicPartition};
-use runtime::{LIST_PAGE_OBJECTS, ObjectError};
+use runtime::LIST_PAGE_OBJECTS;
 
-use super::{check_not_replaced, progress, task_interval};
-use crate::partitions::tiered;
-use crate::shard::Shard;
-use crate::shard::tiering::Activity;
+use super::error::TieringError;
+use super::{has_manifests, ownership, task_interval};
+use crate::shard::tiering::progress::LeaderProgress;
+use crate::shard::{Shard, settings};
 
-const EXPIRY_INTERVAL: Duration = Duration::from_secs(5);
-/// Every partition is searched for orphans once in this many task intervals. That finds objects
-/// which a stale listing omitted or a delayed write created.
-const INTERVALS_PER_CHECK: u32 = 120;
+/// After a failure, the newest objects are searched again this many task intervals later: an hour
+/// by default. The same period applies to the search for snapshots of deleted topics.
+const INTERVALS_PER_RECHECK: u32 = 120;
+/// All objects of a partition are searched once in this many task intervals: two weeks by default.
+const INTERVALS_PER_FULL_CHECK: u32 = 40_320;
+/// How many of the newest segments a search for recent orphans covers, at most.
+const RECENT_SEGMENTS: u64 = 256;
 
-/// Deletes the unused objects of the partitions that this shard leads.
-pub(super) async fn run(shard: Rc<Shard>) {
-    let interval = task_interval(&shard);
-    let mut checked_at = shard.world.now();
-    while !shard.is_stopping() {
-        shard.world.sleep(interval.min(EXPIRY_INTERVAL)).await;
-        let now = shard.world.now();
-        let may_check = now.since(checked_at) >= interval;
-        if may_check {
-            checked_at = now;
+/// Makes sure that the objects of a failed write are deleted.
+pub(super) fn note_failure(shard: &Shard, progress: &LeaderProgress) {
+    progress.are_recent_checked.set(false);
+    let delay = task_interval(shard).saturating_mul(INTERVALS_PER_RECHECK);
+    progress.recheck_at.set(Some(shard.world.now() + delay));
+}
+
+/// Whether [`run`] has anything to do.
+pub(super) fn is_due(shard: &Shard, remote: &RemoteLog, progress: &LeaderProgress) -> bool {
+    let has_passed = |at: Option<runtime::Nanos>| at.is_some_and(|at| at <= shard.world.now());
+    let has_work = progress.swept.get() != (remote.generation(), remote.start())
+        || !progress.are_recent_checked.get()
+        || has_passed(progress.recheck_at.get())
+        || has_passed(progress.full_check_at.get())
+        || !progress.checkpoints.obsolete.borrow().is_empty()
+        || !progress.replaced_manifests.borrow().is_empty();
+    has_work && ownership::may_delete(shard)
+}
+
+/// Deletes those objects of a partition that its checkpointed log, `remote`, does not need.
+pub(super) async fn run(
+    shard: &Rc<Shard>,
+    id: TopicPartition,
+    remote: &RemoteLog,
+    progress: &LeaderProgress,
+) -> Result<(), TieringError> {
+    if !ownership::may_delete(shard) {
+        return Ok(());
+    }
+    let (now, expired) = (shard.world.now(), (remote.generation(), remote.start()));
+    let period = task_interval(shard).saturating_mul(INTERVALS_PER_FULL_CHECK);
+    // The random phase spreads the checks, and lets leaders that change often do their share.
+    let phase = || Duration::from_millis(shard.world.random() % (period.as_millis() as u64).max(1));
+    let full_check_at = progress.full_check_at.get().unwrap_or_else(|| now + phase());
+    progress.full_check_at.set(Some(full_check_at));
+    if progress.recheck_at.get().is_some_and(|at| at <= now) {
+        progress.recheck_at.set(None);
+        progress.are_recent_checked.set(false);
+    }
+    let checks_recent = !progress.are_recent_checked.replace(true);
+    let recent = recent_offset(remote).filter(|_| full_check_at > now);
+    let checks_all = full_check_at <= now || checks_recent && recent.is_none();
+    let searches = async {
+        if checks_all || progress.swept.get() != expired {
+            sweep(shard, id, remote, None, checks_all).await?;
         }
-        for partition in shard.partitions() {
+        if let Some(base) = recent.filter(|_| checks_recent) {
+            let after = Namespace::Tiered.key_before(id, remote.generation(), base);
+            sweep(shard, id, remote, Some(after), true).await?;
+        }
+        Ok(())
+    };
+    searches
+        .await
+        .inspect_err(|_: &TieringError| progress.are_recent_checked.set(!checks_recent))?;
+    progress.swept.set(expired);
+    if full_check_at <= now {
+        progress.full_check_at.set(Some(now + period));
+    }
+    let mut keys = progress.checkpoints.deletable();
+    let replaced = progress.replaced_manifests.borrow().clone();
+    keys.extend(
+        replaced.iter().filter(|key| remote.is_garbage(key, None)).map(ToString::to_string),
+    );
+    delete(shard, &keys).await?;
+    progress.checkpoints.forget(&keys);
+    progress.replaced_manifests.borrow_mut().retain(|key| !remote.is_garbage(key, None));
+    Ok(())
+}
+
+/// The first offset of the newest few hundred segments; `None` if those are all.
+fn recent_offset(remote: &RemoteLog) -> Option<i64> {
+    let mut count = remote.tail().len() as u64;
+    let older = remote.manifests().iter().rfind(|it| {
+        count += u64::from(it.count);
+        count > RECENT_SEGMENTS
+    });
+    older.map(|it| it.name.end)
+}
+
+/// Deletes the garbage that sorts after the key `after`: all of it, or only what has expired.
+async fn sweep(
+    shard: &Rc<Shard>,
+    id: TopicPartition,
+    remote: &RemoteLog,
+    mut after: Option<String>,
+    checks_all: bool,
+) -> Result<(), TieringError> {
+    let (mut loaded, mut is_first_page) = (None, true);
+    loop {
+        let page = shard.tiering.list(&Namespace::Tiered.segments_of(id), after.as_deref()).await?;
+        let keys: Vec<ObjectKey> = page.iter().filter_map(|it| ObjectKey::parse(&it.key)).collect();
+        let is_last_page = page.len() < LIST_PAGE_OBJECTS;
+        // An orphan overlaps a listed segment, so most listings need no manifest.
+        let names: Vec<_> =
+            keys.iter().filter(|it| it.part != Part::Manifest).map(|it| it.segment).collect();
+        let has_overlap = names.windows(2).any(|it| it[0] != it[1] && it[1].base < it[0].end);
+        let reads_manifests = checks_all && (has_overlap || !is_first_page || !is_last_page);
+        let mut garbage = Vec::new();
+        for key in &keys {
+            let manifest = match remote.entry_at(key.segment.end.saturating_sub(1)) {
+                Some(Entry::Manifest(it)) if reads_manifests && key.part != Part::Manifest => {
+                    Some(it)
+                }
+                _ => None,
+            };
+            if let Some(manifest) =
+                manifest.filter(|it| loaded.as_ref().is_none_or(|(name, _)| *name != it.name))
+            {
+                loaded = Some((manifest.name, shard.tiering.manifest(id, manifest).await?));
+            }
+            if remote.is_garbage(key, manifest.and(loaded.as_ref()).map(|it| it.1.as_slice())) {
+                garbage.push(key.to_string());
+            }
             shard.world.yield_if_needed().await;
-            let Some(remote) = tiered::remote_log(&shard, partition.id) else { continue };
-            let progress = progress(&shard, &partition);
-            let is_stale = |at| now.since(at) >= interval.saturating_mul(INTERVALS_PER_CHECK);
-            let checks_all = may_check && progress.checked_at.get().is_none_or(is_stale);
-            let expired = (remote.generation(), remote.start());
-            if !checks_all && progress.swept.get() == expired {
-                continue;
-            }
-            if checks_all {
-                progress.checked_at.set(Some(now));
-            }
-            let outcome = sweep(&shard, partition.id, &remote, checks_all).await;
-            if outcome.is_ok() {
-                progress.swept.set(expired);
-            }
-            if outcome != Ok(false) {
-                progress.checked_at.set(None);
-            }
-            let error = outcome.err().map(|error| error.to_string());
-            shard.tiering.note(partition.id, Activity::Deletion, error);
         }
+        delete(shard, &garbage).await?;
+        let last = keys.last().map(|it| (it.segment.generation, it.segment.base));
+        if is_last_page || !checks_all && last >= Some((remote.generation(), remote.start())) {
+            return Ok(());
+        }
+        (after, is_first_page) = (page.last().map(|it| it.key.clone()), false);
     }
 }
 
-/// Deletes a partition's garbage, all of it or only what sorts before the first live segment.
-/// Returns whether an incomplete upload remains that later uploads will turn into garbage.
-async fn sweep(
-    shard: &Shard,
-    id: TopicPartition,
-    remote: &RemoteLog,
-    checks_all: bool,
-) -> Result<bool, ObjectError> {
-    let (mut after, mut has_orphans) = (None, false);
-    loop {
-        let mut page = shard.tiering.list(&partition_directory(id), after.as_deref()).await?;
-        let (mut garbage, mut is_past_expired) = (Vec::new(), false);
-        for object in &page {
-            let Some(key) = ObjectKey::parse(&object.key).filter(|it| it.partition == id) else {
-                continue;
-            };
-            let name = key.segment;
-            if remote.is_garbage(&name) {
-                garbage.push(object.key.clone());
-            } else if !remote.lists(&name) {
-                has_orphans |= name.base < remote.next();
-            }
-            is_past_expired = name.generation >= remote.generation() && name.base >= remote.start();
-            shard.world.yield_if_needed().await;
-        }
-        delete(shard, garbage).await?;
-        if page.len() < LIST_PAGE_OBJECTS || is_past_expired && !checks_all {
-            return Ok(has_orphans);
-        }
-        after = page.pop().map(|object| object.key);
+/// Deletes objects, if the cluster owns the store.
+pub(super) async fn delete(shard: &Rc<Shard>, keys: &[String]) -> Result<(), TieringError> {
+    debug_assert!(ownership::may_delete(shard), "a possible copy of a cluster deletes objects");
+    for keys in keys.chunks(LIST_PAGE_OBJECTS) {
+        ownership::check(shard).await?;
+        shard.tiering.delete(keys.to_vec()).await?;
     }
+    Ok(())
 }
 
 /// Deletes the objects of deleted topics. Only the serving broker with the lowest id does so.
 pub(super) async fn deleted_topics(shard: Rc<Shard>) {
-    // An upload may still be in flight when its topic is deleted, so a topic is forgotten only
-    // after two consecutive passes have found nothing.
-    let (mut empty, mut is_failing) = (BTreeSet::new(), false);
+    let (mut emptied, mut is_failing) = (BTreeSet::new(), false);
+    let (mut compacted, mut searched_at) = (BTreeSet::new(), None);
+    let mut snapshots = BTreeSet::new();
     while !shard.is_stopping() {
-        shard.world.sleep(task_interval(&shard)).await;
-        let (image, was_empty) = (shard.view.image(), std::mem::take(&mut empty));
-        let first = image.brokers().find(|it| it.state == BrokerState::Serving);
-        if first.is_none_or(|it| it.broker != shard.node.broker_id) {
+        let interval = task_interval(&shard);
+        shard.world.sleep(interval).await;
+        let (image, now) = (shard.view.image(), shard.world.now());
+        if ownership::rank(&shard, &image) != Some(0) || !ownership::may_delete(&shard) {
             continue;
         }
-        let topics = image.remote_logs().map(|(id, _)| id.topic);
-        let deleted: BTreeSet<TopicId> = topics.filter(|id| image.topic(*id).is_none()).collect();
-        for topic in deleted {
-            let outcome = delete_all(&shard, topic).await;
-            match &outcome {
-                Ok(0) if was_empty.contains(&topic) => {
-                    // After a failure, a later pass finds the topic again.
-                    let _failed = shard.decide(Command::RemoveRemoteLogs(topic)).await;
-                }
-                Ok(0) => drop(empty.insert(topic)),
-                Ok(objects) => tracing::info!(%topic, objects, "deleted a deleted topic's objects"),
-                Err(error) => {
-                    shard.tiering.count(|it| it.failures += 1);
-                    if !is_failing {
-                        tracing::error!(%topic, %error, "failed to delete a deleted topic's objects; retrying");
+        let pass = async {
+            let current = compacted_topics(&shard, &image).await;
+            let is_old = |at| now.since(at) >= interval.saturating_mul(INTERVALS_PER_RECHECK);
+            if has_manifests(&shard)
+                && (searched_at.is_none_or(is_old) || !compacted.is_subset(&current))
+            {
+                snapshots = unused_snapshots(&shard, &image, &current).await?;
+                searched_at = Some(now);
+            }
+            snapshots.retain(|id| !current.contains(id));
+            compacted = current;
+            let deleted =
+                image.remote_logs().map(|(id, _)| id.topic).filter(|id| image.topic(*id).is_none());
+            let tiered =
+                deleted.collect::<BTreeSet<_>>().into_iter().map(|id| (Namespace::Tiered, id));
+            let all: Vec<_> =
+                tiered.chain(snapshots.iter().map(|id| (Namespace::Snapshots, *id))).collect();
+            let was_empty = std::mem::take(&mut emptied);
+            for (namespace, topic) in all {
+                let [segments, checkpoints] = namespace.directories_of(topic);
+                let objects = delete_all(&shard, &segments).await?;
+                // An upload may still be in flight when its topic is deleted, so the checkpoints
+                // stay until two consecutive passes have found nothing else.
+                if objects > 0 {
+                    tracing::info!(%topic, objects, "deleted a deleted topic's objects");
+                } else if !was_empty.contains(&(namespace, topic)) {
+                    emptied.insert((namespace, topic));
+                } else {
+                    delete_all(&shard, &checkpoints).await?;
+                    match namespace {
+                        Namespace::Snapshots => drop(snapshots.remove(&topic)),
+                        // After a failure, a later pass finds the topic again.
+                        Namespace::Tiered => {
+                            drop(shard.decide(Command::RemoveRemoteLogs(topic)).await);
+                        }
                     }
                 }
             }
-            is_failing = outcome.is_err();
+            Ok(())
+        };
+        let error = pass.await.err().and_then(|it: TieringError| it.of_partition());
+        if let Some(error) = &error {
+            shard.tiering.count(|it| it.failures += 1);
+            if !is_failing {
+                tracing::error!(error, "failed to delete a deleted topic's objects; retrying");
+            }
+        }
+        is_failing = error.is_some();
+    }
+}
+
+/// The topics that need their snapshots, including those that can be restored after a deletion.
+async fn compacted_topics(shard: &Shard, image: &Image) -> BTreeSet<TopicId> {
+    let mut compacted = BTreeSet::new();
+    for topic in image.topics().chain(image.deleted_topics().map(|it| &it.topic)) {
+        if settings::topic_config(shard, image, topic).cleanup.compact {
+            compacted.insert(topic.id);
+        }
+        shard.world.yield_if_needed().await;
+    }
+    compacted
+}
+
+/// The topics that had a snapshot before `image` and are not among the `compacted` ones in it.
+async fn unused_snapshots(
+    shard: &Shard,
+    image: &Image,
+    compacted: &BTreeSet<TopicId>,
+) -> Result<BTreeSet<TopicId>, TieringError> {
+    let version = image.version().get();
+    let mut newest = BTreeMap::new();
+    for (partition, key) in shard.tiering.current_checkpoints(Namespace::Snapshots).await? {
+        let known = newest.entry(partition.topic).or_insert(key);
+        *known = std::cmp::max_by_key(*known, key, |it| it.metadata_version);
+    }
+    let mut unused = BTreeSet::new();
+    for (topic, key) in newest.iter().filter(|(topic, _)| !compacted.contains(topic)) {
+        // A topic from before a quorum recovery may have been lost instead of deleted.
+        let is_earlier = key.metadata_version <= version
+            && generation(key.metadata_version) == generation(version);
+        if is_earlier
+            && shard
+                .tiering
+                .checkpoint(key)
+                .await
+                .is_ok_and(|it| it.cluster_id == shard.node.cluster_id)
+        {
+            unused.insert(*topic);
         }
     }
+    Ok(unused)
 }
 
-async fn delete(shard: &Shard, keys: Vec<String>) -> Result<(), ObjectError> {
-    if !keys.is_empty() {
-        check_not_replaced(shard).await?;
-    }
-    shard.tiering.delete(keys).await
-}
-
-/// Deletes all objects of a topic and returns their number.
-async fn delete_all(shard: &Shard, topic: TopicId) -> Result<usize, ObjectError> {
+/// Deletes all objects in a directory and returns their number.
+async fn delete_all(shard: &Rc<Shard>, directory: &str) -> Result<usize, TieringError> {
     let (mut after, mut count) = (None, 0);
     loop {
-        let page = shard.tiering.list(&topic_directory(topic), after.as_deref()).await?;
+        let page = shard.tiering.list(directory, after.as_deref()).await?;
         let keys: Vec<String> = page.into_iter().map(|object| object.key).collect();
-        let is_last = keys.len() < LIST_PAGE_OBJECTS;
         (after, count) = (keys.last().cloned(), count + keys.len());
-        delete(shard, keys).await?;
-        if is_last {
+        delete(shard, &keys).await?;
+        if keys.len() < LIST_PAGE_OBJECTS {
             return Ok(count);
         }
     }

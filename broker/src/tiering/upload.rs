@@ -6,46 +6,40 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use metadata::remote::objects::{Aborted, Block, ObjectKey, SegmentIndex};
+use metadata::remote::objects::{Aborted, Block, Namespace, ObjectKey, SegmentIndex};
 use metadata::remote::{RemoteSegment, SegmentName};
-use protocol::Offset;
 use protocol::crc::crc32c_append;
 use protocol::mutation::{self, Bug};
-use runtime::sync::{OneshotReceiver, Semaphore, oneshot};
+use protocol::{ErrorCode, Offset};
+use runtime::sync::{OneshotReceiver, oneshot};
 use runtime::{ObjectError, TaskClass};
 use storage::ReadLimit;
 
 use super::error::TieringError;
 use super::plan::Tiers;
-use super::{apply_retention, check_not_replaced, progress};
+use super::{Limits, apply_retention, checkpoint, ownership, progress, sweep};
 use crate::partitions::partition::Partition;
 use crate::partitions::tiered::{self, load::batches};
 use crate::shard::Shard;
 use crate::shard::tiering::Activity;
 
 /// A block ends with the read that takes it to this size.
-const BLOCK_BYTES: usize = 4 << 20;
+const BLOCK_BYTES: usize = 256 << 10;
 /// A data object ends with the block that takes it to this size.
 pub(super) const PART_BYTES: u64 = 16 << 20;
 /// How much is read from the log, and copied, without yielding.
 const READ_BYTES: usize = 128 << 10;
 /// The most aborted transactions in one remote segment, which bounds the size of its index.
 const ABORTED_MAX: usize = 100_000;
+const COMMIT_BACKOFF: Duration = Duration::from_secs(1);
 const RETRY_BACKOFF: Range<Duration> = Duration::from_millis(250)..Duration::from_secs(10);
 
-/// What the uploads of one shard share.
-pub(super) struct UploadLimits {
-    pub(super) segments: Semaphore,
-    /// In bytes.
-    pub(super) memory: Semaphore,
-}
-
 /// Uploads until no segment is due or this broker stops leading.
-pub(super) async fn run(shard: Rc<Shard>, partition: Rc<Partition>, limits: Rc<UploadLimits>) {
+pub(super) async fn run(shard: Rc<Shard>, partition: Rc<Partition>, limits: Rc<Limits>) {
     let progress = progress(&shard, &partition);
     let mut backoff = RETRY_BACKOFF.start;
     loop {
-        let turn = limits.segments.acquire(1).await;
+        let turn = limits.uploads.acquire(1).await;
         let outcome = upload_next(&shard, &partition, &limits).await;
         drop(turn);
         if partition.has_resigned() || shard.is_stopping() {
@@ -54,21 +48,24 @@ pub(super) async fn run(shard: Rc<Shard>, partition: Rc<Partition>, limits: Rc<U
         shard.tiering.note(
             partition.id,
             Activity::Upload,
-            outcome.as_ref().err().map(ToString::to_string),
+            outcome.as_ref().err().and_then(TieringError::of_partition),
         );
         match outcome {
-            Ok(false) => break,
+            Ok(false) | Err(TieringError::Access(_)) => break,
             Ok(true) => {
                 backoff = RETRY_BACKOFF.start;
                 progress.lagging_since.set(Some(shard.world.now()));
                 // This commit may have turned an earlier, incomplete upload into garbage.
                 if !progress.is_upload_clean.replace(true) {
-                    progress.checked_at.set(None);
+                    progress.are_recent_checked.set(false);
                 }
                 apply_retention(&shard, &partition).await;
             }
             Err(_) => {
                 progress.is_upload_clean.set(false);
+                sweep::note_failure(&shard, &progress);
+                // The next attempt first tests the store, which needs no read from the disk.
+                shard.tiering.access.checked.borrow_mut().take_if(|(_, problem)| problem.is_none());
                 shard.world.sleep(backoff).await;
                 backoff = (backoff * 2).min(RETRY_BACKOFF.end);
             }
@@ -81,25 +78,18 @@ pub(super) async fn run(shard: Rc<Shard>, partition: Rc<Partition>, limits: Rc<U
 async fn upload_next(
     shard: &Rc<Shard>,
     partition: &Partition,
-    limits: &UploadLimits,
+    limits: &Limits,
 ) -> Result<bool, TieringError> {
-    if partition.config().tiering.is_none() {
+    if Tiers::of(shard, partition).and_then(|it| it.next_upload()).is_none() {
         return Ok(false);
     }
+    ownership::check(shard).await?;
     if tiered::remote_log(shard, partition.id).is_none() {
         // The remote log comes before any object, so that deleting the topic deletes the objects.
         tiered::commit(shard, partition, 0, None).await?;
     }
-    let progress = progress(shard, partition);
-    if !progress.is_gap_searched.get() {
-        super::adopt::close_gap(shard, partition).await?;
-        progress.is_gap_searched.set(true);
-    }
-    if Tiers::of(shard, partition).and_then(|it| it.next_upload()).is_none() {
-        return Ok(false);
-    }
-    // This small request also finds out whether the store is up, without reading from the disk.
-    check_not_replaced(shard).await?;
+    // So does the checkpoint, so that a recovery finds the partition and its topic's settings.
+    checkpoint::publish_remote_log(shard, partition).await?;
     let Some(tiers) = Tiers::of(shard, partition) else { return Ok(false) };
     let Some((mut offsets, bytes)) = tiers.next_upload() else { return Ok(false) };
     let mut aborted = partition.log.aborted_spans(offsets.clone());
@@ -114,59 +104,99 @@ async fn upload_next(
         leader_epoch: partition.epoch(),
         nonce: shard.world.random(),
     };
-    let segment = RemoteSegment {
-        name,
-        last_epoch: -1,
-        max_timestamp: -1,
-        uploaded_ms: 0,
-        bytes: 0,
-        parts: 0,
-    };
     let aborted = aborted.iter().map(|it| Aborted {
         producer: it.producer,
         first: it.first,
         marker: it.marker,
     });
-    let (blocks, aborted) = (Vec::new(), aborted.collect());
-    let index = SegmentIndex { partition: partition.id, segment, blocks, aborted };
-    let mut upload = Upload { shard, partition, index, next: name.base };
+    let mut upload = Upload::new(shard, partition, Namespace::Tiered, name);
+    upload.index.aborted = aborted.collect();
     upload.put_data(limits, bytes).await?;
-
-    upload.index.segment.uploaded_ms = shard.world.wall_ms();
-    let (key, index) = (upload.key(None), vec![upload.index.encode().into()]);
-    shard.tiering.put(&key, index).await?;
-    tiered::commit(shard, partition, 0, Some(upload.index.segment)).await?;
+    let segment = upload.put_index(shard.world.wall_ms()).await?;
+    // Without a controller, only the commit is repeated.
+    while let Err(error) = tiered::commit(shard, partition, 0, Some(segment)).await {
+        if error.code != ErrorCode::RequestTimedOut
+            || partition.has_resigned()
+            || shard.is_stopping()
+        {
+            return Err(error.into());
+        }
+        shard.tiering.note(
+            partition.id,
+            Activity::Upload,
+            TieringError::from(error).of_partition(),
+        );
+        shard.world.sleep(COMMIT_BACKOFF).await;
+    }
     tracing::debug!(partition = %partition.id, name.base, name.end, "uploaded a segment");
     Ok(true)
 }
 
 /// One attempt to upload a remote segment.
-struct Upload<'a> {
+pub(super) struct Upload<'a> {
     shard: &'a Rc<Shard>,
     partition: &'a Partition,
+    /// The key of the index object.
+    key: ObjectKey,
     /// Describes what has been read so far.
     index: SegmentIndex,
     /// The next offset to read.
     next: i64,
 }
 
-impl Upload<'_> {
-    fn key(&self, part: Option<u32>) -> String {
-        let segment = self.index.segment.name;
-        ObjectKey { partition: self.partition.id, segment, part }.to_string()
+impl<'a> Upload<'a> {
+    pub(super) fn new(
+        shard: &'a Rc<Shard>,
+        partition: &'a Partition,
+        namespace: Namespace,
+        name: SegmentName,
+    ) -> Self {
+        let segment = RemoteSegment {
+            name,
+            last_epoch: -1,
+            max_timestamp: -1,
+            uploaded_ms: 0,
+            bytes: 0,
+            parts: 0,
+        };
+        let index = SegmentIndex {
+            partition: partition.id,
+            segment,
+            blocks: Vec::new(),
+            aborted: Vec::new(),
+        };
+        Self {
+            shard,
+            partition,
+            key: ObjectKey::index(namespace, partition.id, name),
+            index,
+            next: name.base,
+        }
+    }
+
+    /// Writes the index object, which completes the segment.
+    pub(super) async fn put_index(
+        mut self,
+        uploaded_ms: i64,
+    ) -> Result<RemoteSegment, TieringError> {
+        self.index.segment.uploaded_ms = uploaded_ms;
+        // The data objects may have taken long.
+        ownership::check(self.shard).await?;
+        self.shard.tiering.put(&self.key.to_string(), vec![self.index.encode().into()]).await?;
+        Ok(self.index.segment)
     }
 
     /// Writes the data objects, whose total size is at most `bytes_max`.
-    async fn put_data(
+    pub(super) async fn put_data(
         &mut self,
-        limits: &UploadLimits,
+        limits: &Limits,
         bytes_max: u64,
     ) -> Result<(), TieringError> {
         let end = self.index.segment.name.end;
         let mut pending = VecDeque::new();
         while self.next < end {
             let left = |this: &Self| bytes_max.saturating_sub(this.index.segment.bytes);
-            let memory = limits.memory.acquire(left(self).min(PART_BYTES)).await;
+            let memory = limits.upload_memory.acquire(left(self).min(PART_BYTES)).await;
             let (mut pieces, mut position) = (Vec::new(), 0);
             while self.next < end && u64::from(position) < PART_BYTES {
                 let block = self.read_block(position, left(self)).await?;
@@ -176,7 +206,7 @@ impl Upload<'_> {
             if position == 0 {
                 break;
             }
-            let key = self.key(Some(self.index.segment.parts));
+            let key = self.key.data(self.index.segment.parts).to_string();
             self.index.segment.parts += 1;
             let (tiering, (done, outcome)) = (Rc::clone(&self.shard.tiering), oneshot());
             self.shard.world.spawn(TaskClass::Background, async move {
@@ -185,7 +215,8 @@ impl Upload<'_> {
                 drop(memory);
             });
             pending.push_back(outcome);
-            finish_parts(&mut pending, (limits.memory.total() / PART_BYTES) as usize).await?;
+            finish_parts(&mut pending, (limits.upload_memory.total() / PART_BYTES) as usize)
+                .await?;
         }
         finish_parts(&mut pending, 0).await
     }
@@ -209,7 +240,7 @@ impl Upload<'_> {
             }
             let read = read.map_err(|error| TieringError::LocalRead { offset: at, error })?;
             if read.bytes == 0 {
-                if log.cleaned_offset() < end {
+                if log.cleaned_offset() < end && self.key.namespace == Namespace::Tiered {
                     return Err(TieringError::LocalGap { offset: at });
                 }
                 self.next = end.get();

@@ -20,15 +20,19 @@ mod scrub;
 /// Subcommands of `corelog tier`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TierCommand {
-    /// Rebuild the topics, settings and group offsets of a lost cluster in a new one.
+    /// Rebuild a lost cluster in a new one: topics, schemas, groups, users, ACLs, quotas and settings.
     #[command(after_help = "\
-Start the new cluster with the lost cluster's --object-storage first. The new cluster takes over the
-objects, so the old one must never run again. The command prints which offsets are missing, and can be
-repeated: topics and group offsets that are already restored stay as they are.
+Start the new cluster with the lost cluster's --object-storage first, and run this as a super user. The
+new cluster takes over the objects, so the old one must never run again. The command prints which offsets
+are missing, and can be repeated: topics, group offsets and users that exist stay as they are.
+See docs/user/runbooks/disaster-recovery.md.
+
+Exit code: 0 if everything in the object store was restored, and 1 if something is named as left out.
 
 Examples:
-  corelog tier restore --dry-run
-  corelog tier restore --replication-factor 1")]
+  corelog tier restore --key-file backup.key --dry-run
+  corelog tier restore --key-file backup.key
+  corelog tier restore --topic orders --replication-factor 1")]
     Restore(restore::RestoreArgs),
     /// Compare the object store with the cluster's metadata, to find missing and orphaned objects.
     #[command(after_help = "\
@@ -75,7 +79,7 @@ async fn open_store(cluster: &Cluster, args: &TierArgs) -> Result<ObjectStore, C
         return object_storage::open(url);
     }
     // No topic has this name, so the reports hold only the URL.
-    let query = TieringQuery { topic: Some(String::new()) };
+    let query = TieringQuery { topic: Some(String::new()), problems_only: false };
     let mut urls = Vec::new();
     for (_, report) in Admin::new(cluster).inspect_all(&query, Duration::from_secs(10)).await? {
         urls.push(report?.object_storage);

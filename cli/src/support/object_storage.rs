@@ -4,6 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use runtime::{LIST_PAGE_OBJECTS, ObjectError, ObjectInfo, ObjectStore, World};
+use security::backup_key::BackupKey;
+use security::secret::Secret;
 
 use crate::support::error::CliError;
 
@@ -13,6 +15,14 @@ const START_TIMEOUT: Duration = Duration::from_secs(3);
 /// Opens the store at `url` without contacting it.
 pub(crate) fn open(url: &str) -> Result<ObjectStore, CliError> {
     service_object_store::open(url).map_err(|error| CliError::Usage(error.to_string()))
+}
+
+/// Reads the key that encrypts the credentials in a store.
+pub(crate) fn read_backup_key(path: &Path) -> Result<BackupKey, CliError> {
+    let text = std::fs::read_to_string(path)
+        .map_err(|error| CliError::File { path: path.into(), error })?;
+    let key = BackupKey::new(Secret::new(text.trim().to_owned()));
+    key.map_err(|why| CliError::Config { path: path.into(), what: why.to_owned() })
 }
 
 /// Describes a failed request.

@@ -24,7 +24,7 @@ use crate::support::demo::Demo;
 use crate::support::error::CliError;
 use crate::support::logs::{self, LogArgs};
 use crate::support::members;
-use crate::support::object_storage::open_for_broker;
+use crate::support::object_storage::{open_for_broker, read_backup_key};
 use crate::support::otlp::Otlp;
 use crate::support::password::password;
 use crate::support::registry::RegistrySettings;
@@ -82,10 +82,14 @@ pub(crate) struct ServeArgs {
     /// acknowledgements by up to this long. A disk's IOPS budget does not need it [default: 0].
     #[arg(long, value_name = "MS", env = "CORELOG_JOURNAL_INTERVAL_MS")]
     journal_interval_ms: Option<u8>,
-    /// Enable tiered storage with this object store: s3://BUCKET/PREFIX, configured by the AWS_*
-    /// environment variables, or file:///PATH. All brokers of a cluster must use the same one.
+    /// Enable tiered storage with this object store: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX,
+    /// az://CONTAINER/PREFIX or file:///PATH. All brokers of a cluster must use the same one.
     #[arg(long, value_name = "URL", env = "CORELOG_OBJECT_STORAGE")]
     object_storage: Option<String>,
+    /// Back up users' credentials to the object store, encrypted with the key in this file. Keep a
+    /// copy of the key outside the cluster.
+    #[arg(long, value_name = "FILE", env = "CORELOG_BACKUP_KEY_FILE")]
+    backup_key_file: Option<PathBuf>,
     /// Create this SCRAM user, unless it exists, before accepting clients. Use it for the first
     /// user of a new cluster.
     #[arg(long, value_name = "NAME=PASSWORD_FILE", value_parser = user_and_file)]
@@ -329,7 +333,9 @@ pub(crate) fn merge(
     let dir = args.dir.clone().or(file.dir).unwrap_or_else(|| PathBuf::from("./corelog-data"));
     let url = args.object_storage.as_ref().or(file.object_storage.as_ref());
     let object_storage = url.map(|url| open_for_broker(url, &dir)).transpose()?;
+    let key_file = args.backup_key_file.clone().or(file.backup_key_file.map(|it| folder.join(it)));
     Ok(BrokerConfig {
+        backup_key: key_file.as_deref().map(read_backup_key).transpose()?,
         broker_id,
         membership,
         dir,

@@ -42,7 +42,7 @@ struct Block {
 }
 
 struct Index {
-    /// The key without its suffix, as the index's fields imply it.
+    /// The key without its first directory and its suffix, as the index's fields imply it.
     stem: String,
     base: i64,
     end: i64,
@@ -53,8 +53,10 @@ struct Index {
 /// Returns the contents between an object's version and its checksum, if the object is intact.
 fn contents<'a>(object: &'a [u8], magic: &[u8]) -> Option<Reader<'a>> {
     let (covered, crc) = object.split_last_chunk()?;
-    let contents = covered.strip_prefix(magic)?.strip_prefix(&[0, 0, 0, 1])?;
-    (crc32c::crc32c(covered) == u32::from_be_bytes(*crc)).then_some(Reader(contents))
+    let mut contents = Reader(covered.strip_prefix(magic)?);
+    let newest = if magic == b"CORELOGB" { 2 } else { 1 };
+    let is_known = (1..=newest).contains(&contents.u32()?);
+    (is_known && crc32c::crc32c(covered) == u32::from_be_bytes(*crc)).then_some(contents)
 }
 
 fn parse_index(object: &[u8]) -> Option<Index> {
@@ -72,7 +74,7 @@ fn parse_index(object: &[u8]) -> Option<Index> {
         blocks.push(Block { end, part, position, bytes, crc: fields.u32()? });
     }
     let aborted = fields.u32()? as usize;
-    let stem = format!("topics/{topic}/{partition}/{name}");
+    let stem = format!("{topic}/{partition}/{name}");
     let is_valid =
         fields.0.len() == aborted * 24 && blocks.iter().all(|it| it.part < parts && it.bytes > 0);
     is_valid.then_some(Index { stem, base, end, bytes, blocks })
@@ -110,20 +112,35 @@ async fn check_all(world: &World, store: &ObjectStore) -> Result<Report, CliErro
         bytes => bytes.map(Some).map_err(|error| failed(store, &error)),
     };
     let mut report = Report::default();
-    for object in list_all(world, store, "clusters").await? {
-        let bytes = read(&object.key, 0..OBJECT_BYTES_MAX).await?;
-        if bytes.is_some_and(|bytes| contents(&bytes, b"CORELOGB").is_none()) {
-            report.add_finding(Path::new(&object.key), None, "the backup is corrupt");
+    let mut listing = Vec::new();
+    for directory in ["clusters", "checkpoints", "snapshot-checkpoints", "topics", "snapshots"] {
+        for object in list_all(world, store, directory).await? {
+            let (magic, problem) = match directory {
+                "clusters" => (b"CORELOGB", "the backup is corrupt"),
+                "checkpoints" | "snapshot-checkpoints" => {
+                    (b"CORELOGC", "the checkpoint is corrupt")
+                }
+                _ if object.key.ends_with(".manifest") => (b"CORELOGM", "the manifest is corrupt"),
+                _ => {
+                    listing.push(object);
+                    continue;
+                }
+            };
+            let bytes = read(&object.key, 0..OBJECT_BYTES_MAX).await?;
+            if bytes.is_some_and(|bytes| contents(&bytes, magic).is_none()) {
+                report.add_finding(Path::new(&object.key), None, problem);
+            }
         }
     }
-    let listing = list_all(world, store, "topics").await?;
     let progress = Progress::bytes("verifying", listing.iter().map(|it| it.bytes).sum());
     let (mut used, mut partitions) = (BTreeSet::new(), BTreeSet::new());
     for key in listing.iter().map(|it| &it.key) {
         let Some(stem) = key.strip_suffix(".index") else { continue };
         used.insert(key.clone());
         let Some(bytes) = read(key, 0..OBJECT_BYTES_MAX).await? else { continue };
-        let Some(index) = parse_index(&bytes).filter(|it| it.stem == stem) else {
+        let Some(index) = parse_index(&bytes)
+            .filter(|it| stem.split_once('/').is_some_and(|(_, rest)| rest == it.stem))
+        else {
             report.add_finding(Path::new(key), None, "the index is corrupt or has the wrong key");
             continue;
         };

@@ -74,6 +74,7 @@ fn broker_config() -> BrokerConfig {
         any_file_system: false,
         client_metrics_decoder: None,
         object_storage: None,
+        backup_key: None,
         recorder: Default::default(),
         kafka_settings: internal_topics.map(|name| (name.to_owned(), "1".to_owned())).into(),
         authorization: None,

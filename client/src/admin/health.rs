@@ -3,15 +3,17 @@
 mod report;
 #[cfg(test)]
 mod tests;
+mod tiering;
 
 use std::collections::BTreeMap;
 
-use futures_util::future::join3;
+use futures_util::future::join4;
 use inspect::certificates::{CertificateStatus, CertificatesQuery};
 use inspect::cluster::{
     BrokerStatus, ClusterReport, CoordinatorStatus, PartitionSet, PartitionSummary,
 };
 use inspect::disk::{DiskQuery, DiskReport};
+use inspect::tiering::TieringQuery;
 use serde::Serialize;
 
 use super::Admin;
@@ -103,8 +105,10 @@ impl Admin {
     /// As [`Self::cluster_report`].
     pub async fn cluster_health(&self) -> Result<ClusterHealth, ClientError> {
         let disks = self.inspect_all(&DiskQuery {}, report::QUERY_TIMEOUT);
-        let (newest, disks, certificates) =
-            join3(self.newest_report(), disks, self.certificates()).await;
+        let query = TieringQuery { topic: None, problems_only: true };
+        let tiering = self.inspect_all(&query, report::QUERY_TIMEOUT);
+        let (newest, disks, certificates, tiering) =
+            join4(self.newest_report(), disks, self.certificates(), tiering).await;
         let (report, responding) = newest?;
         let mut health = ClusterHealth::new(report, &responding);
         // A broker without a report is unreachable, which is a problem already, or runs a release
@@ -114,6 +118,8 @@ impl Admin {
                 health.add_disk(id, disk);
             }
         }
+        let tiering = tiering?.into_iter().filter_map(|(id, report)| Some((id, report.ok()?)));
+        health.check_tiering(&tiering.collect::<Vec<_>>());
         certificates.into_iter().for_each(|it| health.check_certificate(it));
         health.cluster_id = self.cluster.view().cluster_id;
         Ok(health)

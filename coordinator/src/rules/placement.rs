@@ -187,6 +187,11 @@ impl Draft<'_> {
                 "Excessively large number of partitions per request.",
             ));
         }
+        self.check_cluster_partitions(count)
+    }
+
+    /// Checks that adding `count` partitions stays within the cluster's limit.
+    pub(super) fn check_cluster_partitions(&self, count: usize) -> Result<(), CommandError> {
         let (held, most) = (self.image.partition_count(), self.controller.partitions_max);
         if held.saturating_add(count) > most {
             return Err(CommandError::new(

@@ -6,10 +6,21 @@ use std::collections::BTreeMap;
 use metadata::control::LogEnd;
 use metadata::record::{BoundaryKind, DeferredMarker, LogBoundary, PartitionRecord, Record};
 use metadata::recovery::{LEADER_EPOCH_STEP, awaits_log_ends};
+use metadata::remote::objects::Namespace;
 use protocol::{LeaderEpoch, TopicPartition, formats};
 
 use super::Draft;
 use super::brokers::clock_epoch;
+
+/// The first leader epoch after a loss of metadata, if `used` is the highest one that is known.
+///
+/// Clients cache leader epochs, and an epoch without a leader is in no log. The clock keeps two
+/// recoveries from the same backups from using the same epoch.
+pub(super) fn epoch_after(used: LeaderEpoch, now_ms: i64) -> Option<LeaderEpoch> {
+    let clock = clock_epoch(now_ms);
+    let margin = LEADER_EPOCH_STEP + 1 + clock.get() % (LEADER_EPOCH_STEP / 2);
+    Some(LeaderEpoch::new(used.get().checked_add(margin)?)?.max(clock))
+}
 
 impl Draft<'_> {
     /// Elects a leader for each waiting partition whose registered replicas are all in `reports`.
@@ -19,9 +30,10 @@ impl Draft<'_> {
             by_partition.entry(report.partition).or_default().push(report);
         }
         for (id, reports) in by_partition {
-            if let Some(record) = self.elect_most_complete(id, &reports, clock_epoch(now_ms)) {
+            if let Some(record) = self.elect_most_complete(id, &reports, now_ms) {
                 self.extend_markers(id, record.leader_epoch);
                 self.keep_deletions(id, &reports);
+                self.require_recovery(id, &reports);
                 self.add_record(Record::Partition(record));
                 if let Some(topic) = self.image.topic(id.topic) {
                     // The new leader may be all that a reassignment was waiting for.
@@ -31,11 +43,25 @@ impl Draft<'_> {
         }
     }
 
+    /// Makes the first leader compare the partition with the object store: always if it is tiered,
+    /// and if it is compacted and no replica has any record.
+    fn require_recovery(&mut self, partition: TopicPartition, reports: &[&LogEnd]) {
+        let is_empty = reports.iter().all(|it| it.end == 0 && it.is_intact);
+        let source = self.recovery_source(partition.topic).filter(|source| match source {
+            Namespace::Tiered => self.image.formats() >= formats::REMOTE_MANIFESTS,
+            Namespace::Snapshots => is_empty && self.image.store_claim().is_some(),
+        });
+        if source.is_some() {
+            self.add_record(Record::RecoveryPending { partition, source });
+        }
+    }
+
     /// Stores the log start offsets that some replica has not reached, because the most complete
     /// log may have missed a DeleteRecords request.
     fn keep_deletions(&mut self, partition: TopicPartition, reports: &[&LogEnd]) {
         // Local retention advances the start of a tiered log, but the records remain readable.
         if self.image.remote_log(partition).is_some()
+            || self.recovery_source(partition.topic) == Some(Namespace::Tiered)
             || self.image.formats() < formats::REPLICATED_LOG_START
         {
             return;
@@ -72,7 +98,7 @@ impl Draft<'_> {
         &self,
         id: TopicPartition,
         reports: &[&LogEnd],
-        clock: LeaderEpoch,
+        now_ms: i64,
     ) -> Option<PartitionRecord> {
         let partition =
             self.image.partition(id.topic, id.index).filter(|it| awaits_log_ends(it))?;
@@ -88,18 +114,14 @@ impl Draft<'_> {
         if !self.is_active(best.broker) {
             return None;
         }
-        // Clients cache leader epochs, and an epoch without a leader is in no log. The clock keeps
-        // two recoveries from the same backups from using the same epoch.
-        let margin = LEADER_EPOCH_STEP + 1 + clock.get() % (LEADER_EPOCH_STEP / 2);
         let used = self.image.deferred_markers(id).map(|it| it.leader_epoch);
         let used = used.chain(current.iter().map(|it| it.leader_epoch));
         let used = used.chain(self.image.renamed_after(id));
         let used = used.fold(partition.leader_epoch, LeaderEpoch::max);
-        let epoch = used.get().checked_add(margin)?;
         Some(PartitionRecord {
             leader: Some(best.broker),
             in_sync: vec![best.broker],
-            leader_epoch: LeaderEpoch::new(epoch)?.max(clock),
+            leader_epoch: epoch_after(used, now_ms)?,
             partition_epoch: partition.partition_epoch.checked_add(1)?,
             ..partition.to_record(id.topic, id.index)
         })

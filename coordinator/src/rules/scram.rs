@@ -11,6 +11,7 @@ use super::{CommandError, Draft};
 
 /// The allowed range of a credential's iteration count.
 pub const SCRAM_ITERATIONS: std::ops::RangeInclusive<i32> = 4096..=16_384;
+const SALT_BYTES_MAX: usize = 1_024;
 
 fn reject<T>(code: ErrorCode, message: &str) -> Result<T, CommandError> {
     Err(CommandError::new(code, message))
@@ -82,6 +83,9 @@ impl Draft<'_> {
             }
             Some(it) if it.iterations > *SCRAM_ITERATIONS.end() => {
                 reject(ErrorCode::UnacceptableCredential, "Too many iterations")
+            }
+            Some(it) if it.salt.len() > SALT_BYTES_MAX => {
+                reject(ErrorCode::UnacceptableCredential, "The salt is longer than 1,024 bytes")
             }
             None | Some(_) => Ok(()),
         }

@@ -1,30 +1,122 @@
-//! Changes to remote logs (KIP-405), and the restoration of a lost cluster's topics.
+//! Changes to remote logs (KIP-405) and to the claim on the object store.
 //!
 //! Only the current leader can change a remote log. A new leader applies the metadata in order, so
 //! its image already lists every segment of its predecessors when it starts leading.
 
 use metadata::config::{REMOTE_STORAGE_ENABLE, check_tiering, is_set};
-use metadata::control::NewTopic;
 use metadata::image::ConfigMap;
-use metadata::record::{Record, Resource};
-use metadata::remote::{RemoteLog, RemoteLogChange, RestoredPartition, RestoredTopic};
-use metadata::topic_name;
-use protocol::{ErrorCode, PartitionIndex, TopicId, TopicPartition};
+use metadata::record::{PartitionRecord, Record, Resource};
+use metadata::remote::manifest::Manifest;
+use metadata::remote::objects::Namespace;
+use metadata::remote::{RemoteLog, RemoteLogChange, TieringCommand};
+use metadata::{Topic, topic_name};
+use protocol::{ErrorCode, LeaderEpoch, TopicId, TopicPartition};
 
 use super::{CommandError, Draft};
 
-// The values of a restored topic come from the object store. These limits keep later arithmetic on
-// them from overflowing, which would stop a controller or a broker at every start.
-const RESTORED_EPOCH_MAX: i32 = 1 << 30;
-const RESTORED_OFFSET_MAX: i64 = 1 << 62;
-const RESTORED_SEGMENT_BYTES_MAX: u64 = 1 << 33;
-const RESTORED_PARTS_MAX: u32 = 1 << 10;
-
-fn invalid(message: impl Into<String>) -> CommandError {
+pub(super) fn invalid(message: impl Into<String>) -> CommandError {
     CommandError::new(ErrorCode::InvalidRequest, message)
 }
 
 impl Draft<'_> {
+    pub(super) fn tiering(
+        &mut self,
+        command: TieringCommand,
+        now_ms: i64,
+    ) -> Result<(), CommandError> {
+        match command {
+            TieringCommand::AddManifest(id, epoch, manifest) => {
+                self.add_manifest(id, epoch, manifest)
+            }
+            TieringCommand::FinishRecovery(id, epoch, log) => self.finish_recovery(id, epoch, log),
+            TieringCommand::Claim(expected, claim) => {
+                // The sender learns from the metadata whose claim was first.
+                if self.image.store_claim() == expected {
+                    self.add_record(Record::StoreClaimed(claim));
+                }
+                Ok(())
+            }
+            TieringCommand::RollForward(topic) => self.roll_forward(&topic, now_ms),
+            TieringCommand::ValidateRestore(topic) => {
+                let added =
+                    topic.partitions.len().saturating_sub(self.partition_count_of(topic.id));
+                let outcome = self.check_cluster_partitions(added);
+                let outcome = outcome.and_then(|()| self.restore_tiered_topic(&topic, now_ms));
+                self.records.clear();
+                outcome
+            }
+        }
+    }
+
+    /// Returns the partition's topic if `epoch` is the partition's leader epoch.
+    fn led_in(&self, id: TopicPartition, epoch: LeaderEpoch) -> Result<&Topic, CommandError> {
+        let topic = self.image.topic(id.topic);
+        match topic.and_then(|topic| Some((topic, topic.partition(id.index)?))) {
+            Some((topic, assignment)) if assignment.leader_epoch == epoch => Ok(topic),
+            Some(_) => Err(CommandError::new(
+                ErrorCode::FencedLeaderEpoch,
+                "Another leader epoch has begun.",
+            )),
+            None => {
+                let message = "This server does not host this topic-partition.";
+                Err(CommandError::new(ErrorCode::UnknownTopicOrPartition, message))
+            }
+        }
+    }
+
+    fn add_manifest(
+        &mut self,
+        partition: TopicPartition,
+        epoch: LeaderEpoch,
+        manifest: Manifest,
+    ) -> Result<(), CommandError> {
+        let mut log = self.image.remote_log(partition).map(|it| (**it).clone()).unwrap_or_default();
+        if log.lists(&manifest.name) {
+            // A retry whose first attempt was committed.
+            return Ok(());
+        }
+        self.led_in(partition, epoch)?;
+        if log.tail().is_empty() || !log.add_manifest(manifest) {
+            return Err(invalid("The manifest does not match the remote log."));
+        }
+        self.add_record(Record::RemoteManifestAdded { partition, manifest });
+        Ok(())
+    }
+
+    fn finish_recovery(
+        &mut self,
+        partition: TopicPartition,
+        epoch: LeaderEpoch,
+        log: Option<RemoteLog>,
+    ) -> Result<(), CommandError> {
+        self.led_in(partition, epoch)?;
+        match (self.image.pending_recovery(partition), log) {
+            (None, _) => return Ok(()),
+            (Some(_), None) => {}
+            (Some(Namespace::Tiered), Some(log)) => {
+                let known = self.image.remote_log(partition).cloned().unwrap_or_default();
+                if log.generation() < known.generation() || log.start() < known.start() {
+                    return Err(invalid("The recovered log starts before the current one."));
+                }
+                self.add_record(Record::RemoteLogCleared { partition });
+                log.records(partition, i64::MIN).for_each(|record| self.add_record(record));
+            }
+            // The followers have yet to copy the records that the leader has loaded.
+            (Some(Namespace::Snapshots), Some(_)) => {
+                if let Some(before) = self.image.partition(partition.topic, partition.index) {
+                    self.add_record(Record::Partition(PartitionRecord {
+                        in_sync: before.leader.into_iter().collect(),
+                        eligible: Vec::new(),
+                        partition_epoch: before.partition_epoch.saturating_add(1),
+                        ..before.to_record(partition.topic, partition.index)
+                    }));
+                }
+            }
+        }
+        self.add_record(Record::RecoveryPending { partition, source: None });
+        Ok(())
+    }
+
     pub(super) fn change_remote_log(
         &mut self,
         change: &RemoteLogChange,
@@ -36,16 +128,7 @@ impl Draft<'_> {
             // A retry whose first attempt was committed.
             return Ok(());
         }
-        let topic = self.image.topic(partition.topic);
-        let found = topic.and_then(|topic| Some((topic, topic.partition(partition.index)?)));
-        let Some((topic, assignment)) = found else {
-            let message = "This server does not host this topic-partition.";
-            return Err(CommandError::new(ErrorCode::UnknownTopicOrPartition, message));
-        };
-        if assignment.leader_epoch != change.leader_epoch {
-            let message = "Another leader epoch has begun.";
-            return Err(CommandError::new(ErrorCode::FencedLeaderEpoch, message));
-        }
+        let topic = self.led_in(partition, change.leader_epoch)?;
         if !is_set(&topic.configs, REMOTE_STORAGE_ENABLE) {
             return Err(invalid("Tiered storage is not enabled for the topic."));
         }
@@ -103,77 +186,12 @@ impl Draft<'_> {
                 generation: log.generation().saturating_add(1),
                 start: log.start(),
             });
-            discards.collect::<Vec<_>>().into_iter().for_each(|record| self.add_record(record));
+            let pending = self.image.pending_recoveries().filter(|(it, _)| it.topic == id);
+            let ended =
+                pending.map(|(partition, _)| Record::RecoveryPending { partition, source: None });
+            let records: Vec<Record> = discards.chain(ended).collect();
+            records.into_iter().for_each(|record| self.add_record(record));
         }
         Ok(())
     }
-
-    pub(super) fn restore_tiered_topic(
-        &mut self,
-        topic: &RestoredTopic,
-    ) -> Result<(), CommandError> {
-        let id = topic.id;
-        if id.is_zero() || topic_name::is_internal(&topic.name) {
-            return Err(invalid("An internal topic or a topic without an id cannot be restored."));
-        }
-        let planned = self.plan_topic(
-            &NewTopic {
-                name: topic.name.clone(),
-                partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
-                replication_factor: topic.replication_factor,
-                assignments: Vec::new(),
-                configs: topic.configs.clone().into_iter().map(|(k, v)| (k, Some(v))).collect(),
-            },
-            0,
-        )?;
-        if self.image.keeps_logs_of(id) || self.image.remote_logs_of(id).next().is_some() {
-            return Err(invalid(format!("The topic id {id} is in use or is being deleted.")));
-        }
-        if !topic.partitions.iter().all(is_consistent) {
-            return Err(invalid("The remote segments overlap or are not in offset order."));
-        }
-        if !topic.partitions.iter().all(is_in_range) {
-            return Err(invalid("A leader epoch, an offset or a segment's size is out of range."));
-        }
-        self.add_record(Record::TopicCreated { topic: id, name: topic.name.clone() });
-        let is_tiered = is_set(&planned.configs, REMOTE_STORAGE_ENABLE);
-        for (key, value) in planned.configs {
-            self.add_record(Record::ConfigSet { resource: Resource::Topic(id), key, value });
-        }
-        // The remote logs come first, so that no leader starts at offset 0.
-        let indexes = (0..=i32::MAX).filter_map(PartitionIndex::new);
-        for (index, restored) in indexes.zip(&topic.partitions).filter(|_| is_tiered) {
-            let partition = TopicPartition { topic: id, index };
-            let (generation, start) = (restored.generation, restored.start);
-            self.add_record(Record::RemoteLogAdvanced { partition, generation, start });
-            for &segment in &restored.segments {
-                self.add_record(Record::RemoteSegmentAdded { partition, segment });
-            }
-        }
-        let created = self.records.len();
-        self.create_partitions(id, 0, planned.assignments);
-        // Clients compare the leader's epoch with the epochs of the batches that they have read.
-        for (record, restored) in self.records[created..].iter_mut().zip(&topic.partitions) {
-            if let Record::Partition(record) = record {
-                record.leader_epoch = restored.leader_epoch;
-            }
-        }
-        Ok(())
-    }
-}
-
-fn is_consistent(partition: &RestoredPartition) -> bool {
-    let mut log = RemoteLog::default();
-    log.advance(partition.generation, partition.start)
-        && partition.segments.iter().all(|segment| log.add(*segment))
-}
-
-fn is_in_range(partition: &RestoredPartition) -> bool {
-    partition.leader_epoch.get() <= RESTORED_EPOCH_MAX
-        && partition.start <= RESTORED_OFFSET_MAX
-        && partition.segments.iter().all(|segment| {
-            segment.name.end <= RESTORED_OFFSET_MAX
-                && segment.bytes <= RESTORED_SEGMENT_BYTES_MAX
-                && segment.parts <= RESTORED_PARTS_MAX
-        })
 }

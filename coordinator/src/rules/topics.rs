@@ -64,7 +64,7 @@ impl Draft<'_> {
         }
     }
 
-    pub(super) fn plan_topic(
+    fn plan_topic(
         &mut self,
         topic: &NewTopic,
         in_request: usize,
@@ -110,7 +110,10 @@ impl Draft<'_> {
         Ok(())
     }
 
-    fn check_configs(&self, given: &[(String, Option<String>)]) -> Result<ConfigMap, CommandError> {
+    pub(super) fn check_configs(
+        &self,
+        given: &[(String, Option<String>)],
+    ) -> Result<ConfigMap, CommandError> {
         let invalid = |message: String| CommandError::new(ErrorCode::InvalidConfig, message);
         let mut configs = ConfigMap::new();
         let mut nulls = Vec::new();

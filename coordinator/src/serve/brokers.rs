@@ -83,17 +83,19 @@ impl Connection {
                 return Err(RequestError::Rejected(ErrorCode::RequestTimedOut, message));
             }
         };
-        self.reply(frame.correlation(), &reply, version)
+        self.reply(frame.correlation(), reply, version)
     }
 
     fn reply(
         &self,
         correlation: u64,
-        reply: &Reply,
+        reply: Reply,
         version: Offset,
     ) -> Result<Response, RequestError> {
-        let mut bytes = Vec::new();
-        reply.encode(&mut bytes);
+        let bytes = crate::limits::encode_reply(reply).ok_or_else(|| {
+            let message = "the command was executed, but its reply is too large to send";
+            RequestError::Rejected(ErrorCode::MessageTooLarge, message.to_owned())
+        })?;
         let response = DecideResponse { version: version.get() };
         let head = head(|encoder| response.encode(bytes.len(), correlation, encoder))?;
         Ok(Response { head, payload: vec![Bytes::from(bytes)] })

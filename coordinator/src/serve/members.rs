@@ -85,6 +85,12 @@ impl Connection {
         if let Some(add) = request.add {
             let (id, address) = parse_member(add)
                 .map_err(|why| RequestError::Rejected(ErrorCode::InvalidRequest, why.to_owned()))?;
+            let others =
+                node.state.borrow().members.known.values().filter(|it| it.id != id).count();
+            if others >= crate::config::MEMBERS_MAX {
+                let why = "a quorum cannot have more than 9 coordinators".to_owned();
+                return Err(RequestError::Rejected(ErrorCode::InvalidRequest, why));
+            }
             node.invite(id, &address);
         }
         if let Some(id) = request.remove {

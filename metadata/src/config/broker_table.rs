@@ -228,12 +228,16 @@ keys! {
         => "How long an idempotent producer's state is retained after its last batch, in milliseconds.";
     "remote.list.offsets.request.timeout.ms": Long = "30000", AtLeast(1), Dynamic, Always
         => "How long a lookup by timestamp may wait for the object store, in milliseconds.";
+    "remote.log.cache.bytes": Long = "100663296", AtLeast(8_388_608), Dynamic, Always
+        => "The memory in which a broker keeps data from the object store for consumers, in bytes.";
     "remote.log.manager.copy.max.bytes.per.second": Long = "9223372036854775807", AtLeast(1), Dynamic, Always
         => "The limit on a broker's uploads to the object store, in bytes per second.";
     "remote.log.manager.fetch.max.bytes.per.second": Long = "9223372036854775807", AtLeast(1), Dynamic, Always
         => "The limit on a broker's downloads from the object store, in bytes per second.";
     "remote.log.manager.task.interval.ms": Long = "30000", AtLeast(1), Static, WhenSet
-        => "The interval between backups of topics and group offsets to the object store, and between searches for the objects of deleted topics, in milliseconds.";
+        => "The interval at which a broker backs up changed settings and group offsets to the object store, and at which the cluster renews its claim on the store, in milliseconds.";
+    "remote.log.snapshot.interval.ms": Long = "600000", AtLeast(-1), Dynamic, Always
+        => "The longest interval between snapshots of a changed compacted partition in the object store, in milliseconds; -1 disables snapshots.";
     "remote.log.storage.system.enable": Boolean = "false", Any, Static, WhenSet
         => "Whether the broker has an object store. The key or flag `object-storage` implies it.";
     "replica.lag.time.max.ms": Long = "30000", Any, Static, Always

@@ -9,6 +9,7 @@ use super::{
     BrokerRecord, ConfigMap, DiskState, Image, Partition, PartitionRecord, Record, Resource, Topic,
 };
 use crate::record::BrokerState;
+use crate::remote::RemoteLog;
 
 /// A record that is inconsistent with the image.
 ///
@@ -172,6 +173,21 @@ impl Image {
             Record::RemoteLogAdvanced { partition, generation, start } => {
                 self.change_remote_log(*partition, |log| log.advance(*generation, *start))
             }
+            Record::RemoteManifestAdded { partition, manifest } => {
+                self.change_remote_log(*partition, |log| log.add_manifest(*manifest))
+            }
+            Record::RemoteLogCleared { partition } => self.change_remote_log(*partition, |log| {
+                *log = RemoteLog::empty(log.generation(), log.start());
+                true
+            }),
+            Record::RecoveryPending { partition, source } => {
+                self.set_recovery(*partition, *source);
+                Ok(())
+            }
+            Record::StoreClaimed(claim) => {
+                self.store_claim = Some(*claim);
+                Ok(())
+            }
             Record::RemoteLogsRemoved { topic } => {
                 self.remove_remote_logs(*topic);
                 Ok(())
@@ -259,6 +275,7 @@ impl Image {
         self.delete_topic(id)?;
         self.forget_markers(id);
         self.forget_boundaries(id);
+        self.forget_recoveries(id);
         for broker in brokers {
             self.record_removal(broker, (id, None));
         }

@@ -16,7 +16,7 @@ pub struct Changes {
     pub deleted: Vec<Rc<Topic>>,
     /// The topics that were restorable and no longer are.
     pub purged: Vec<Rc<Topic>>,
-    /// Partitions that are new or whose replicas, leader or ISR changed.
+    /// Partitions that are new, or whose replicas, leader, ISR or pending recovery changed.
     pub partitions: BTreeSet<TopicPartition>,
     /// Topics whose own configs have changed.
     pub configs: BTreeSet<TopicId>,
@@ -48,6 +48,8 @@ impl Changes {
                 changes.configs.insert(topic.id);
             }
         }
+        let recovering = before.pending_recoveries().chain(after.pending_recoveries());
+        changes.partitions.extend(recovering.map(|(id, _)| id));
         changes.broker_configs = inherited(before) != inherited(after);
         after.brokers().for_each(|broker| changes.note_broker(before, broker));
         changes
@@ -58,6 +60,9 @@ impl Changes {
         match record {
             Record::Partition(it) => {
                 self.partitions.insert(TopicPartition { topic: it.topic, index: it.index });
+            }
+            Record::RecoveryPending { partition, .. } => {
+                self.partitions.insert(*partition);
             }
             Record::TopicDeleted { topic } | Record::TopicSoftDeleted { topic, .. } => {
                 self.deleted.extend(image.topic(*topic).cloned());
@@ -94,6 +99,9 @@ impl Changes {
             | Record::DecoyKey { .. }
             | Record::FeatureLevel { .. }
             | Record::RemoteSegmentAdded { .. }
+            | Record::RemoteManifestAdded { .. }
+            | Record::RemoteLogCleared { .. }
+            | Record::StoreClaimed(_)
             | Record::RemoteLogAdvanced { .. }
             | Record::RemoteLogsRemoved { .. }
             | Record::AclAdded(_)

@@ -1,5 +1,7 @@
 //! Converts an image to and from a minimal list of records.
 
+use std::rc::Rc;
+
 use super::{ApplyError, Image, Offset, Record, Resource, Topic};
 
 impl Image {
@@ -13,14 +15,6 @@ impl Image {
             records.push(Record::FeatureLevel { name: name.to_owned(), level });
         }
         records.extend(self.member_key.map(Record::MemberKey));
-        records.extend(self.acls.iter().map(Record::AclAdded));
-        for (entity, values) in self.quotas.iter() {
-            records.extend(values.iter().map(|(key, value)| Record::QuotaChanged {
-                entity: entity.clone(),
-                key: *key,
-                value: Some(*value),
-            }));
-        }
         records.extend(self.brokers().cloned().map(Record::BrokerRegistered));
         for (&broker, &state) in self.disk_states.iter() {
             records.push(Record::DiskStateChanged { broker, state });
@@ -32,17 +26,14 @@ impl Image {
         if let Some(key) = self.decoy_key() {
             records.push(Record::DecoyKey { key: key.clone() });
         }
-        records.extend(self.scram.iter().map(|((user, mechanism), credential)| Record::ScramSet {
-            user: user.clone(),
-            mechanism: *mechanism,
-            credential: credential.clone(),
-        }));
-        for (resource, configs) in self.configs.iter() {
-            push_configs(&mut records, resource, configs);
-        }
+        records.extend(self.settings());
         for (partition, log) in self.remote_logs() {
             records.extend(log.records(partition, i64::MIN));
         }
+        for (partition, source) in self.pending_recoveries() {
+            records.push(Record::RecoveryPending { partition, source: Some(source) });
+        }
+        records.extend(self.store_claim.map(Record::StoreClaimed));
         // Deleted topics come first, because an existing topic may have the same name.
         for deleted in self.deleted_topics() {
             push_topic(&mut records, &deleted.topic);
@@ -58,6 +49,37 @@ impl Image {
         records.extend(self.marker_records());
         records.extend(self.all_log_boundaries().copied().map(Record::LogBoundary));
         records
+    }
+
+    /// The records of [`Self::snapshot`] for ACLs, quotas, SCRAM credentials and the configs of all
+    /// resources except topics.
+    pub fn settings(&self) -> Vec<Record> {
+        let mut records = Vec::new();
+        records.extend(self.acls.iter().map(Record::AclAdded));
+        for (entity, values) in self.quotas.iter() {
+            records.extend(values.iter().map(|(key, value)| Record::QuotaChanged {
+                entity: entity.clone(),
+                key: *key,
+                value: Some(*value),
+            }));
+        }
+        records.extend(self.scram.iter().map(|((user, mechanism), credential)| Record::ScramSet {
+            user: user.clone(),
+            mechanism: *mechanism,
+            credential: credential.clone(),
+        }));
+        for (resource, configs) in self.configs.iter() {
+            push_configs(&mut records, resource, configs);
+        }
+        records
+    }
+
+    /// Whether [`Self::settings`] is known to be the same in both images, without comparing them.
+    pub fn shares_settings_with(&self, other: &Self) -> bool {
+        Rc::ptr_eq(&self.acls, &other.acls)
+            && Rc::ptr_eq(&self.quotas, &other.quotas)
+            && Rc::ptr_eq(&self.scram, &other.scram)
+            && Rc::ptr_eq(&self.configs, &other.configs)
     }
 
     /// Rebuilds an image at `version` from the records of [`snapshot`](Self::snapshot).

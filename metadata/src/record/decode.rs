@@ -10,8 +10,9 @@ use super::encode::{
     TOPIC_CREATED, TOPIC_DELETED, TOPIC_RESTORED, TOPIC_SOFT_DELETED, WITH_SERVED_EPOCH,
 };
 use super::encode::{
-    FORMER_TOPIC_NAME, LOG_BOUNDARY, MARKER_DEFERRED, MARKERS_WRITTEN, REMOTE_LOG_ADVANCED,
-    REMOTE_LOGS_REMOVED, REMOTE_SEGMENT_ADDED, REPLICA_REMOVED, WITH_LEADER_EPOCHS,
+    FORMER_TOPIC_NAME, LOG_BOUNDARY, MARKER_DEFERRED, MARKERS_WRITTEN, RECOVERY_PENDING,
+    REMOTE_LOG_ADVANCED, REMOTE_LOG_CLEARED, REMOTE_LOGS_REMOVED, REMOTE_MANIFEST_ADDED,
+    REMOTE_SEGMENT_ADDED, REPLICA_REMOVED, STORE_CLAIMED, WITH_LEADER_EPOCHS,
 };
 use super::{
     BrokerRecord, BrokerState, DecodeError, MemberKey, PartitionRecord, RECORD_BYTES_MAX, Record,
@@ -35,7 +36,7 @@ impl Record {
             BROKER_REGISTERED => WITH_SERVED_EPOCH,
             PARTITION => CLUSTERED,
             FORMER_TOPIC_NAME => WITH_LEADER_EPOCHS,
-            TOPIC_CREATED..=LOG_BOUNDARY => FIRST,
+            TOPIC_CREATED..=STORE_CLAIMED => FIRST,
             unknown => return Err(DecodeError::UnknownKind(unknown)),
         };
         if version > known {
@@ -109,16 +110,6 @@ impl Record {
                 mechanism: fields.take("mechanism")?,
             },
             DECOY_KEY => Self::DecoyKey { key: fields.take("decoy key")? },
-            REMOTE_SEGMENT_ADDED => Self::RemoteSegmentAdded {
-                partition: fields.take("partition")?,
-                segment: fields.take("segment")?,
-            },
-            REMOTE_LOG_ADVANCED => Self::RemoteLogAdvanced {
-                partition: fields.take("partition")?,
-                generation: fields.take("generation")?,
-                start: fields.take("start offset")?,
-            },
-            REMOTE_LOGS_REMOVED => Self::RemoteLogsRemoved { topic: topic(&mut fields)? },
             ACL_ADDED => Self::AclAdded(fields.take("rule")?),
             ACL_REMOVED => Self::AclRemoved(fields.take("rule")?),
             QUOTA_CHANGED => Self::QuotaChanged {
@@ -127,11 +118,37 @@ impl Record {
                 value: fields.take("amount")?,
             },
             MEMBER_KEY => Self::MemberKey(MemberKey(fields.array("key")?)),
-            unknown => return Err(DecodeError::UnknownKind(unknown)),
+            other => tiering(&mut fields, other)?,
         };
         fields.end()?;
         Ok(record)
     }
+}
+
+fn tiering(fields: &mut Fields<'_>, kind: u8) -> Result<Record, DecodeError> {
+    Ok(match kind {
+        REMOTE_SEGMENT_ADDED => Record::RemoteSegmentAdded {
+            partition: fields.take("partition")?,
+            segment: fields.take("segment")?,
+        },
+        REMOTE_LOG_ADVANCED => Record::RemoteLogAdvanced {
+            partition: fields.take("partition")?,
+            generation: fields.take("generation")?,
+            start: fields.take("start offset")?,
+        },
+        REMOTE_LOGS_REMOVED => Record::RemoteLogsRemoved { topic: topic(fields)? },
+        REMOTE_MANIFEST_ADDED => Record::RemoteManifestAdded {
+            partition: fields.take("partition")?,
+            manifest: fields.take("manifest")?,
+        },
+        REMOTE_LOG_CLEARED => Record::RemoteLogCleared { partition: fields.take("partition")? },
+        RECOVERY_PENDING => Record::RecoveryPending {
+            partition: fields.take("partition")?,
+            source: fields.take("source")?,
+        },
+        STORE_CLAIMED => Record::StoreClaimed(fields.take("claim")?),
+        unknown => return Err(DecodeError::UnknownKind(unknown)),
+    })
 }
 
 fn topic(fields: &mut Fields<'_>) -> Result<TopicId, DecodeError> {

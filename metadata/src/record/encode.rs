@@ -33,6 +33,10 @@ pub(super) const REMOTE_LOGS_REMOVED: u8 = 24;
 pub(super) const FORMER_TOPIC_NAME: u8 = 25;
 pub(super) const MARKERS_WRITTEN: u8 = 26;
 pub(super) const LOG_BOUNDARY: u8 = 27;
+pub(super) const REMOTE_MANIFEST_ADDED: u8 = 28;
+pub(super) const REMOTE_LOG_CLEARED: u8 = 29;
+pub(super) const RECOVERY_PENDING: u8 = 30;
+pub(super) const STORE_CLAIMED: u8 = 31;
 
 pub(super) const RESOURCE_TOPIC: u8 = 1;
 pub(super) const RESOURCE_BROKER: u8 = 2;
@@ -156,6 +160,16 @@ impl Record {
                 out.extend([REMOTE_LOG_ADVANCED, FIRST]);
                 (*partition, *generation, *start).put(out);
             }
+            Self::RemoteManifestAdded { partition, manifest } => {
+                (REMOTE_MANIFEST_ADDED, FIRST, (*partition, *manifest)).put(out);
+            }
+            Self::RemoteLogCleared { partition } => {
+                (REMOTE_LOG_CLEARED, FIRST, *partition).put(out);
+            }
+            Self::RecoveryPending { partition, source } => {
+                (RECOVERY_PENDING, FIRST, (*partition, *source)).put(out);
+            }
+            Self::StoreClaimed(claim) => (STORE_CLAIMED, FIRST, *claim).put(out),
             Self::RemoteLogsRemoved { topic } => {
                 out.extend([REMOTE_LOGS_REMOVED, FIRST]);
                 topic.put(out);

@@ -1,14 +1,15 @@
 //! The backup object that each broker writes, and how a lost cluster's logs are rebuilt from the
 //! object store (`docs/internals/format.md`, section 9).
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
 use std::ops::Range;
 
 use protocol::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
 
-use super::RemoteSegment;
-use super::objects::{open, seal};
-use crate::fields::{DecodeError, Field, Fields};
+use super::objects::{open_versions, seal_with};
+use super::{RemoteSegment, segments_from};
+use crate::Record;
+use crate::fields::{DecodeError, Field, Fields, put_bytes};
 use crate::image::ConfigMap;
 
 /// The directory of all backups. It has one subdirectory for each cluster id.
@@ -48,6 +49,59 @@ pub struct Backup {
     pub high_watermarks: Vec<(TopicPartition, i64)>,
     /// The groups that the broker coordinates.
     pub groups: Vec<GroupBackup>,
+    /// `None` below [`protocol::formats::REMOTE_MANIFESTS`].
+    pub settings: Option<SettingsBackup>,
+}
+
+/// The part of a [`Backup`] that is not about topics and offsets.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SettingsBackup {
+    /// The ACLs, the quotas and the configs that are not secret, from [`encode_records`].
+    pub records: Vec<u8>,
+    /// The SCRAM credentials and the secret configs, from [`encode_records`], encrypted with the
+    /// operator's key. The encryption also authenticates `records`. Empty without a key.
+    pub encrypted: Vec<u8>,
+    /// What is secret, in words for an operator who lacks the key.
+    pub secret_names: Vec<String>,
+    /// The share groups that the broker coordinates. Their state is not backed up.
+    pub share_groups: Vec<String>,
+}
+
+impl Field for SettingsBackup {
+    fn put(&self, out: &mut Vec<u8>) {
+        put_bytes(out, &self.records);
+        put_bytes(out, &self.encrypted);
+        self.secret_names.put(out);
+        self.share_groups.put(out);
+    }
+
+    fn take(fields: &mut Fields<'_>, name: &'static str) -> Result<Self, DecodeError> {
+        Ok(Self {
+            records: fields.bytes(name)?.to_vec(),
+            encrypted: fields.bytes(name)?.to_vec(),
+            secret_names: fields.take(name)?,
+            share_groups: fields.take(name)?,
+        })
+    }
+}
+
+/// Encodes each record as `length: u32 | record`.
+pub fn encode_records(records: &[Record]) -> Vec<u8> {
+    let mut out = Vec::new();
+    records.iter().for_each(|record| put_bytes(&mut out, &record.to_bytes()));
+    out
+}
+
+/// Decodes the result of [`encode_records`].
+///
+/// # Errors
+/// Fails if a record is truncated, malformed or from a newer release.
+pub fn decode_records(bytes: &[u8]) -> Result<Vec<Record>, DecodeError> {
+    let (mut fields, mut records) = (Fields::new(bytes), Vec::new());
+    while !fields.is_empty() {
+        records.push(Record::decode(fields.bytes("record")?)?);
+    }
+    Ok(records)
 }
 
 /// A topic in a [`Backup`].
@@ -59,7 +113,7 @@ pub struct TopicBackup {
     pub name: String,
     /// The number of replicas of the first partition.
     pub replication_factor: i16,
-    /// The topic's config overrides, and the retention settings that it inherited from the broker.
+    /// The topic's config overrides, and the cleanup settings that it inherited from the broker.
     pub configs: ConfigMap,
     /// The partitions, by index.
     pub partitions: Vec<PartitionBackup>,
@@ -99,9 +153,6 @@ pub struct OffsetBackup {
 }
 
 encoded! {
-    Backup {
-        taken_ms, interval_ms, metadata_version, broker, brokers, topics, high_watermarks, groups
-    }
     TopicBackup { id, name, replication_factor, configs, partitions }
     PartitionBackup { leader_epoch, generation, start, next }
     GroupBackup { id, offsets }
@@ -111,7 +162,15 @@ encoded! {
 impl Backup {
     /// Returns the object's bytes.
     pub fn encode(&self) -> Vec<u8> {
-        seal(BACKUP_MAGIC, self)
+        seal_with(BACKUP_MAGIC, 1 + u32::from(self.settings.is_some()), |out| {
+            (self.taken_ms, self.interval_ms, self.metadata_version).put(out);
+            self.broker.put(out);
+            self.brokers.put(out);
+            self.topics.put(out);
+            self.high_watermarks.put(out);
+            self.groups.put(out);
+            self.settings.iter().for_each(|it| it.put(out));
+        })
     }
 
     /// Decodes a backup object.
@@ -119,35 +178,46 @@ impl Backup {
     /// # Errors
     /// Fails if the object is corrupt or has a newer version.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        open(BACKUP_MAGIC, bytes)
+        let (version, mut fields) = open_versions(BACKUP_MAGIC, 2, bytes)?;
+        let backup = Self {
+            taken_ms: fields.take("time")?,
+            interval_ms: fields.take("interval")?,
+            metadata_version: fields.take("metadata version")?,
+            broker: fields.take("broker")?,
+            brokers: fields.take("brokers")?,
+            topics: fields.take("topics")?,
+            high_watermarks: fields.take("high watermarks")?,
+            groups: fields.take("groups")?,
+            settings: (version > 1).then(|| fields.take("settings")).transpose()?,
+        };
+        fields.end()?;
+        Ok(backup)
     }
 }
 
-/// Chooses, from the complete segments of one generation, those that do not overlap and hold the
-/// most offsets from `start` on.
+/// Whether one of `segments`, which are in offset order, holds an offset of `range`.
+pub fn overlaps(segments: &[RemoteSegment], range: Range<i64>) -> bool {
+    segments_from(segments, range.start).first().is_some_and(|it| it.name.base < range.end)
+}
+
+/// Chooses, from complete segments of one generation, those that form one history, in offset order.
 ///
-/// The store may also hold segments that were never committed. They contain only committed records,
-/// so they are as good as the others; of two equal choices, the later leader's is taken.
-pub fn choose_segments(mut found: Vec<RemoteSegment>, start: i64) -> Vec<RemoteSegment> {
-    found.retain(|it| it.name.end > start && (0..it.name.end).contains(&it.name.base));
-    found.sort_by_key(|it| (it.name.end, it.name.leader_epoch, it.name));
-    // By end offset: the offsets held by the best choice that ends at or before that offset, and
-    // the position of its last segment. The number of offsets never decreases along the map.
-    let mut best: BTreeMap<i64, (i64, usize)> = BTreeMap::new();
-    let mut previous = Vec::with_capacity(found.len());
-    for (at, segment) in found.iter().enumerate() {
-        let before = best.range(..=segment.name.base).next_back().map(|(_, it)| *it);
-        let held = before.map_or(0, |it| it.0) + (segment.name.end - segment.name.base.max(start));
-        previous.push(before.map(|it| it.1));
-        if best.last_key_value().is_none_or(|(_, (most, _))| held >= *most) {
-            best.insert(segment.name.end, (held, at));
+/// A leader starts to upload where the committed segments end. Whatever an earlier leader uploaded
+/// beyond that offset was therefore never committed, and may hold records that an unclean election
+/// or a restore has replaced since.
+pub fn choose_segments(mut found: Vec<RemoteSegment>) -> Vec<RemoteSegment> {
+    found.retain(|it| (0..it.name.end).contains(&it.name.base));
+    found.sort_by_key(|it| (Reverse((it.name.leader_epoch, it.name.end)), it.name));
+    let mut below = i64::MAX;
+    found.retain(|it| {
+        let fits = it.name.end <= below;
+        if fits {
+            below = it.name.base;
         }
-    }
-    let last = best.last_key_value().map(|(_, (_, at))| *at);
-    let mut chosen: Vec<_> =
-        std::iter::successors(last, |at| previous[*at]).map(|at| found[at]).collect();
-    chosen.reverse();
-    chosen
+        fits
+    });
+    found.reverse();
+    found
 }
 
 /// The parts of `range` that none of `segments`, which are in offset order, holds.

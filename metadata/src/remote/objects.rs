@@ -1,4 +1,4 @@
-//! The keys of a segment's objects and the contents of its index object
+//! The keys of segment objects, and the contents of a segment's index object
 //! (`docs/internals/format.md`, section 9).
 
 use protocol::crc::crc32c;
@@ -7,56 +7,142 @@ use protocol::{LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
 use super::{RemoteSegment, SegmentName};
 use crate::fields::{DecodeError, Field, Fields};
 
-/// The directory of all segment objects.
-pub const TOPICS_DIRECTORY: &str = "topics";
-/// The maximum size of an index object, in bytes.
+/// The maximum size of an index object, a manifest or a checkpoint, in bytes.
 pub const INDEX_BYTES_MAX: u64 = 16 << 20;
 /// The maximum size of a block, in bytes. A block holds at least one batch of any size.
 const BLOCK_BYTES_MAX: u32 = 1 << 30;
 
 const INDEX_MAGIC: [u8; 8] = *b"CORELOGX";
-const VERSION: u32 = 1;
 
-/// The directory of a topic's objects.
-pub fn topic_directory(topic: TopicId) -> String {
-    format!("{TOPICS_DIRECTORY}/{topic}")
+/// One of the two sets of segments and checkpoints in a store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Namespace {
+    /// The remote logs of tiered topics.
+    Tiered,
+    /// The snapshots of compacted topics.
+    Snapshots,
 }
 
-/// The directory of a partition's objects.
-pub fn partition_directory(partition: TopicPartition) -> String {
-    format!("{}/{}", topic_directory(partition.topic), partition.index.get())
+impl Namespace {
+    /// Both namespaces.
+    pub const ALL: [Self; 2] = [Self::Tiered, Self::Snapshots];
+
+    /// The directory of all segment objects.
+    pub const fn segments(self) -> &'static str {
+        match self {
+            Self::Tiered => "topics",
+            Self::Snapshots => "snapshots",
+        }
+    }
+
+    /// The directory of all checkpoints.
+    pub const fn checkpoints(self) -> &'static str {
+        match self {
+            Self::Tiered => "checkpoints",
+            Self::Snapshots => "snapshot-checkpoints",
+        }
+    }
+
+    /// The directory of a partition's segment objects.
+    pub fn segments_of(self, partition: TopicPartition) -> String {
+        format!("{}/{}/{}", self.segments(), partition.topic, partition.index.get())
+    }
+
+    /// The directory of a partition's checkpoints.
+    pub fn checkpoints_of(self, partition: TopicPartition) -> String {
+        format!("{}/{}/{}", self.checkpoints(), partition.topic, partition.index.get())
+    }
+
+    /// The directories of a topic's objects, in the order in which they are deleted. Without
+    /// segments, a checkpoint still identifies the cluster that must delete it.
+    pub fn directories_of(self, topic: TopicId) -> [String; 2] {
+        [self.segments(), self.checkpoints()].map(|it| format!("{it}/{topic}"))
+    }
+
+    /// A key that sorts directly before the objects of a partition's segments from `base` on.
+    pub fn key_before(self, partition: TopicPartition, generation: u32, base: i64) -> String {
+        format!("{}/{generation:010}-{base:020}", self.segments_of(partition))
+    }
 }
 
-/// The key of one object of a segment. A partition's keys sort by generation and base offset.
+impl Field for Namespace {
+    fn put(&self, out: &mut Vec<u8>) {
+        (*self == Self::Snapshots).put(out);
+    }
+
+    fn take(fields: &mut Fields<'_>, name: &'static str) -> Result<Self, DecodeError> {
+        Ok(if fields.take(name)? { Self::Snapshots } else { Self::Tiered })
+    }
+}
+
+/// Splits the key of a segment object or a checkpoint. The last value is its file name.
+pub(super) fn parse_partition(key: &str) -> Option<(Namespace, TopicPartition, &str)> {
+    let mut path = key.split('/');
+    let top = path.next()?;
+    let namespace =
+        Namespace::ALL.into_iter().find(|it| top == it.segments() || top == it.checkpoints())?;
+    let topic = path.next()?.parse().ok()?;
+    let index = PartitionIndex::new(path.next()?.parse().ok()?)?;
+    Some((namespace, TopicPartition { topic, index }, path.next()?))
+}
+
+/// The kind of an object in a partition's directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Part {
+    /// A segment's index object.
+    Index,
+    /// A segment's data object with this number.
+    Data(u32),
+    /// A manifest.
+    Manifest,
+}
+
+/// The key of a manifest or of one object of a segment. A partition's keys sort by generation and
+/// base offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ObjectKey {
+    /// The set of segments.
+    pub namespace: Namespace,
     /// The partition.
     pub partition: TopicPartition,
-    /// The segment.
+    /// The segment or the manifest.
     pub segment: SegmentName,
-    /// The number of a data object; `None` for the index object.
-    pub part: Option<u32>,
+    /// Which of its objects.
+    pub part: Part,
 }
 
 impl std::fmt::Display for ObjectKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let SegmentName { generation, base, end, leader_epoch, nonce } = self.segment;
-        let (directory, epoch) = (partition_directory(self.partition), leader_epoch.get());
-        write!(f, "{directory}/{generation:010}-{base:020}-{end:020}-{epoch}-{nonce:016x}")?;
+        let prefix = self.namespace.key_before(self.partition, generation, base);
+        write!(f, "{prefix}-{end:020}-{}-{nonce:016x}", leader_epoch.get())?;
         match self.part {
-            Some(part) => write!(f, ".{part}.data"),
-            None => f.write_str(".index"),
+            Part::Index => f.write_str(".index"),
+            Part::Data(part) => write!(f, ".{part}.data"),
+            Part::Manifest => f.write_str(".manifest"),
         }
     }
 }
 
 impl ObjectKey {
+    /// The key of a segment's index object.
+    pub const fn index(
+        namespace: Namespace,
+        partition: TopicPartition,
+        segment: SegmentName,
+    ) -> Self {
+        Self { namespace, partition, segment, part: Part::Index }
+    }
+
+    /// The key of a data object of the same segment.
+    pub const fn data(self, part: u32) -> Self {
+        Self { part: Part::Data(part), ..self }
+    }
+
     /// Parses a key. Returns `None` unless `Display` would write exactly this text.
     pub fn parse(key: &str) -> Option<Self> {
-        let mut path = key.split('/').skip(1);
-        let topic = path.next()?.parse().ok()?;
-        let index = PartitionIndex::new(path.next()?.parse().ok()?)?;
-        let mut fields = path.next()?.split(['-', '.']);
+        let (namespace, partition, name) = parse_partition(key)?;
+        let mut fields = name.split(['-', '.']);
         let segment = SegmentName {
             generation: fields.next()?.parse().ok()?,
             base: fields.next()?.parse().ok()?,
@@ -64,8 +150,12 @@ impl ObjectKey {
             leader_epoch: LeaderEpoch::new(fields.next()?.parse().ok()?)?,
             nonce: u64::from_str_radix(fields.next()?, 16).ok()?,
         };
-        let part = fields.next()?.parse().ok();
-        let parsed = Self { partition: TopicPartition { topic, index }, segment, part };
+        let part = match fields.next()? {
+            "index" => Part::Index,
+            "manifest" => Part::Manifest,
+            number => Part::Data(number.parse().ok()?),
+        };
+        let parsed = Self { namespace, partition, segment, part };
         (parsed.to_string() == key).then_some(parsed)
     }
 }
@@ -120,7 +210,7 @@ encoded! {
 impl SegmentIndex {
     /// Returns the object's bytes.
     pub fn encode(&self) -> Vec<u8> {
-        seal(INDEX_MAGIC, self)
+        seal(INDEX_MAGIC, 1, self)
     }
 
     /// Decodes the index object that was read from `key`.
@@ -152,25 +242,41 @@ impl SegmentIndex {
 }
 
 /// Encodes `magic | version | value | CRC-32C of all that`.
-pub(super) fn seal(magic: [u8; 8], value: &impl Field) -> Vec<u8> {
+pub(super) fn seal(magic: [u8; 8], version: u32, value: &impl Field) -> Vec<u8> {
+    seal_with(magic, version, |out| value.put(out))
+}
+
+/// Like [`seal`], with a function that appends the value.
+pub(super) fn seal_with(magic: [u8; 8], version: u32, put: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     let mut out = magic.to_vec();
-    VERSION.put(&mut out);
-    value.put(&mut out);
+    version.put(&mut out);
+    put(&mut out);
     crc32c(&out).put(&mut out);
     out
 }
 
-/// Decodes the output of [`seal`].
+/// Decodes the output of [`seal`] in version 1.
 pub(super) fn open<T: Field>(magic: [u8; 8], bytes: &[u8]) -> Result<T, DecodeError> {
+    let (_, mut fields) = open_versions(magic, 1, bytes)?;
+    let value = fields.take("object")?;
+    fields.end()?;
+    Ok(value)
+}
+
+/// Checks the output of [`seal`], and returns its version and its value's fields.
+pub(super) fn open_versions(
+    magic: [u8; 8],
+    newest: u32,
+    bytes: &[u8],
+) -> Result<(u32, Fields<'_>), DecodeError> {
     let (covered, crc) = bytes.split_last_chunk().ok_or(DecodeError::Truncated("checksum"))?;
     if crc32c(covered) != u32::from_be_bytes(*crc) {
         return Err(DecodeError::Invalid("checksum"));
     }
     let mut fields = Fields::new(covered);
-    if fields.array("magic")? != magic || fields.take::<u32>("version")? != VERSION {
+    let (found, version) = (fields.array("magic")?, fields.take("version")?);
+    if found != magic || !(1..=newest).contains(&version) {
         return Err(DecodeError::Invalid("object type or version"));
     }
-    let value = fields.take("object")?;
-    fields.end()?;
-    Ok(value)
+    Ok((version, fields))
 }

@@ -1,13 +1,13 @@
-//! RestoreTieredTopic (key 10110): creates a topic of a lost cluster from its object store.
+//! RestoreTieredTopic (key 10110): restores a topic, settings or users of a lost cluster.
 //!
 //! This API is Corelog's own. Supports version 0, which is flexible.
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// One topic to restore.
+    /// One step of a restore.
     struct RestoreTieredTopicRequest<'a> {
-        /// The controller command `RestoreTieredTopic`, encoded as between nodes.
+        /// A controller command, encoded as between nodes.
         command: &'a [u8], in 0..;
     }
 

@@ -23,8 +23,6 @@ pub struct ObjectFaults {
     pub lose_response: u64,
     /// A read returns one wrong bit.
     pub corrupt: u64,
-    /// A listing omits some objects.
-    pub stale_list: u64,
 }
 
 /// The contents of a simulated object store, shared by all nodes. Cheap to clone.
@@ -35,6 +33,7 @@ pub struct SimObjects(Arc<Mutex<State>>);
 struct State {
     objects: BTreeMap<String, Bytes>,
     faults: ObjectFaults,
+    requests: u64,
 }
 
 fn happens(world: &World, percent: u64) -> bool {
@@ -47,9 +46,19 @@ impl SimObjects {
         self.state().faults = faults;
     }
 
+    /// The faults that apply now.
+    pub fn faults(&self) -> ObjectFaults {
+        self.state().faults
+    }
+
     /// Gives a test direct access to the objects, by key.
     pub fn with_objects<T>(&self, with: impl FnOnce(&mut BTreeMap<String, Bytes>) -> T) -> T {
         with(&mut self.state().objects)
+    }
+
+    /// The number of requests so far.
+    pub fn requests(&self) -> u64 {
+        self.state().requests
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -58,6 +67,7 @@ impl SimObjects {
 
     /// Waits for the request's latency, and returns the faults that apply to the request.
     async fn begin(&self, world: &World) -> Result<ObjectFaults, ObjectError> {
+        self.state().requests += 1;
         let faults = self.state().faults;
         world.sleep(Duration::from_millis(5 + world.random() % 50)).await;
         if happens(world, faults.stall) {
@@ -72,18 +82,18 @@ impl SimObjects {
     async fn change(
         &self,
         world: &World,
-        change: impl FnOnce(&mut BTreeMap<String, Bytes>) + 'static,
+        change: impl FnOnce(&mut State) + 'static,
     ) -> Result<(), ObjectError> {
         let faults = self.begin(world).await?;
         if !happens(world, faults.lose_response) {
-            self.with_objects(change);
+            change(&mut self.state());
             return Ok(());
         }
         let (store, clock) = (self.clone(), world.clone());
         let delay = Duration::from_millis(world.random() % 3_000);
         world.spawn(TaskClass::Background, async move {
             clock.sleep(delay).await;
-            store.with_objects(change);
+            change(&mut store.state());
         });
         Err(ObjectError::Timeout)
     }
@@ -95,11 +105,14 @@ impl SimObjects {
         pieces: &[Bytes],
     ) -> Result<(), ObjectError> {
         let (key, bytes) = (key.to_owned(), Bytes::from(pieces.concat()));
-        self.change(world, move |objects| drop(objects.insert(key, bytes))).await
+        self.change(world, move |state| drop(state.objects.insert(key, bytes))).await
     }
 
     pub(crate) async fn delete(&self, world: &World, keys: Vec<String>) -> Result<(), ObjectError> {
-        self.change(world, move |objects| objects.retain(|key, _| !keys.contains(key))).await
+        let delete = move |state: &mut State| {
+            keys.iter().for_each(|key| drop(state.objects.remove(key)));
+        };
+        self.change(world, delete).await
     }
 
     pub(crate) async fn get_range(
@@ -125,13 +138,12 @@ impl SimObjects {
         directory: &str,
         after: Option<&str>,
     ) -> Result<Vec<ObjectInfo>, ObjectError> {
-        let faults = self.begin(world).await?;
-        let (prefix, is_stale) = (format!("{directory}/"), happens(world, faults.stale_list));
-        let state = self.state();
+        self.begin(world).await?;
+        let (prefix, state) = (format!("{directory}/"), self.state());
         let below = state.objects.range(prefix.clone()..);
         let listed = below
             .take_while(|(key, _)| key.starts_with(&prefix))
-            .filter(|(key, _)| Some(key.as_str()) > after && !(is_stale && happens(world, 50)))
+            .filter(|(key, _)| Some(key.as_str()) > after)
             .map(|(key, bytes)| ObjectInfo { key: key.clone(), bytes: bytes.len() as u64 });
         Ok(listed.take(LIST_PAGE_OBJECTS).collect())
     }

@@ -1,4 +1,5 @@
-//! The real object stores behind [`runtime::ObjectStore`]: S3 and a directory.
+//! The real object stores behind [`runtime::ObjectStore`]: S3, Google Cloud Storage, Azure Blob
+//! Storage and a directory.
 //!
 //! The requests run on a thread of their own, which starts when a store is opened.
 
@@ -8,8 +9,8 @@ use std::sync::{Arc, mpsc};
 use runtime::{ObjectError, ObjectFuture, ObjectStore};
 use tokio::runtime::Handle;
 
+mod bucket;
 mod directory;
-mod s3;
 
 /// The most threads for file operations and name resolution.
 const BLOCKING_THREADS_MAX: usize = 8;
@@ -18,18 +19,20 @@ const BLOCKING_THREADS_MAX: usize = 8;
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The URL has another scheme or is malformed. The URL is not quoted: it may hold a secret.
-    #[error("the object storage URL must be s3://BUCKET, s3://BUCKET/PREFIX or file:///PATH")]
+    #[error(
+        "the object storage URL must be s3://BUCKET, gs://BUCKET or az://CONTAINER, each with an optional /PREFIX, or file:///PATH"
+    )]
     Url,
-    /// The `AWS_*` environment variables are invalid.
-    #[error("cannot set up the S3 client: {0}")]
-    S3(Box<object_store::Error>),
+    /// The store's environment variables are invalid or incomplete.
+    #[error("cannot set up the client of the object store: {0}")]
+    Client(Box<object_store::Error>),
     /// The store's thread cannot be started.
     #[error("cannot start the thread for object storage: {0}")]
     Thread(#[from] std::io::Error),
 }
 
-/// Opens the store at `url` without contacting it. For S3, the credentials, the region and the
-/// endpoint come from the `AWS_*` environment variables or the instance metadata.
+/// Opens the store at `url` without contacting it. The credentials and the endpoint come from the
+/// `AWS_*`, `GOOGLE_*` or `AZURE_*` environment variables, or from the instance metadata.
 ///
 /// # Errors
 /// See [`OpenError`].
@@ -39,13 +42,18 @@ pub fn open(url: &str) -> Result<ObjectStore, OpenError> {
         let store = directory::Directory::new(Executor::start()?, path.into());
         return Ok(ObjectStore::real(url, Arc::new(store)));
     }
-    let location = url.strip_prefix("s3://").ok_or(OpenError::Url)?;
+    let (provider, location) = match url.split_once("://") {
+        Some(("s3", location)) => (bucket::Provider::Amazon, location),
+        Some(("gs", location)) => (bucket::Provider::Google, location),
+        Some(("az", location)) => (bucket::Provider::Azure, location),
+        _ => return Err(OpenError::Url),
+    };
     let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
     let is_name = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
     if bucket.is_empty() || !bucket.bytes().all(is_name) || prefix.contains(['?', '#']) {
         return Err(OpenError::Url);
     }
-    Ok(ObjectStore::real(url, Arc::new(s3::Bucket::new(bucket, prefix)?)))
+    Ok(ObjectStore::real(url, Arc::new(bucket::Bucket::new(provider, bucket, prefix)?)))
 }
 
 /// The thread that runs a store's requests. It runs until the process exits.
@@ -73,7 +81,18 @@ impl Executor {
         &self,
         request: impl Future<Output = Result<T, ObjectError>> + Send + 'static,
     ) -> ObjectFuture<T> {
-        let task = self.0.spawn(request);
-        Box::pin(async { task.await.map_err(|error| ObjectError::Retriable(error.to_string()))? })
+        let mut task = AbortOnDrop(self.0.spawn(request));
+        Box::pin(async move {
+            (&mut task.0).await.map_err(|error| ObjectError::Retriable(error.to_string()))?
+        })
+    }
+}
+
+/// Ends a request that has timed out, so that it does not take bandwidth from its retry.
+struct AbortOnDrop<T>(tokio::task::JoinHandle<T>);
+
+impl<T> Drop for AbortOnDrop<T> {
+    fn drop(&mut self) {
+        self.0.abort();
     }
 }

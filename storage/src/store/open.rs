@@ -36,8 +36,6 @@ use crate::store::{
 
 /// Replayed data stays cached if it is less than 1/`REPLAYED_SHARE` of the cache size.
 const REPLAYED_SHARE: u64 = 16;
-/// Maximum size of a checkpoint file that is read.
-const CHECKPOINT_BYTES_MAX: usize = 1 << 30;
 
 fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> OpenError {
     let path = path.to_owned();
@@ -197,7 +195,8 @@ async fn load_start(
     }
     for copy in ['a', 'b'] {
         let path = paths.checkpoint(superblock.checkpoint, copy);
-        let bytes = disk.read_to_end(&path, CHECKPOINT_BYTES_MAX).await;
+        // The writer has no limit either.
+        let bytes = disk.read_to_end(&path, isize::MAX.unsigned_abs()).await;
         let found = bytes.ok().and_then(|bytes| {
             checkpoint::decode(&bytes, &superblock.journal, superblock.checkpoint)
         });

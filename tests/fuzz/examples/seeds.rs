@@ -1,7 +1,7 @@
 //! Writes the seed corpus for the Kafka fuzz targets: each message with every field set, in its
 //! oldest, first flexible and newest version. Run `ci/fuzz --seeds` after changing a message.
 
-use metadata::remote::objects::{Aborted, Block, ObjectKey, SegmentIndex};
+use metadata::remote::objects::{Aborted, Block, Namespace, ObjectKey, SegmentIndex};
 use metadata::remote::{RemoteSegment, SegmentName};
 use protocol::kafka::{AnyRequest, AnyResponse, Api, RequestHeader};
 use protocol::sample::Sampler;
@@ -71,6 +71,6 @@ fn segment_index() -> Vec<u8> {
     let blocks = vec![Block { end: 9, max_timestamp: 1, part: 0, position: 0, bytes: 99, crc: 0 }];
     let aborted = vec![Aborted { producer: 1, first: 2, marker: 3 }];
     let object = SegmentIndex { partition, segment, blocks, aborted }.encode();
-    let key = ObjectKey { partition, segment: name, part: None };
+    let key = ObjectKey::index(Namespace::Tiered, partition, name);
     [format!("{key}\n").as_bytes(), &object[12..object.len() - 4]].concat()
 }

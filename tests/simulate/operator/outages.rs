@@ -6,7 +6,6 @@ use client::{NamedPartition, TopicView};
 use coordinator::RecoveryOptions;
 
 use super::Operator;
-use crate::coverage::Feature;
 use crate::fault::Action;
 use crate::health::{admin_at, describe_all, eventually};
 use crate::load::Role;
@@ -139,8 +138,7 @@ impl Operator<'_> {
         .await;
         let survivor = ClusterNode::Coordinator(id);
         self.injector.kill(survivor);
-        // Outdated lists of remote segments are a known weakness (`docs/user/status.md`).
-        if !self.injector.load.mix().has(Feature::Tiered) && self.injector.seeded.chance(60) {
+        if self.injector.seeded.chance(60) {
             self.injector.kill(ClusterNode::broker(self.broker));
             self.sleep(2_000..6_000).await;
         }

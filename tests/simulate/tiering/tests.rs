@@ -17,8 +17,7 @@ const ROUND: u64 = 10;
 /// Long enough for a segment to be sealed, uploaded and trimmed.
 const SETTLED: Duration = Duration::from_secs(4);
 const TIMEOUT: Duration = Duration::from_secs(120);
-const DOWN: ObjectFaults =
-    ObjectFaults { fail: 100, stall: 50, lose_response: 0, corrupt: 0, stale_list: 0 };
+const DOWN: ObjectFaults = ObjectFaults { fail: 100, stall: 50, lose_response: 0, corrupt: 0 };
 
 /// The offsets and values of the fetched records.
 fn records(fetched: &client::Fetched) -> Vec<(u64, u64)> {
@@ -162,7 +161,9 @@ impl Fixture {
 
     fn segment_keys(&self) -> Vec<String> {
         self.objects.with_objects(|objects| {
-            objects.keys().filter(|key| key.starts_with("topics/")).cloned().collect()
+            let is_segment =
+                |key: &&String| key.starts_with("topics/") && !key.ends_with(".manifest");
+            objects.keys().filter(is_segment).cloned().collect()
         })
     }
 }
@@ -218,7 +219,7 @@ fn failed_requests_leave_no_holes_and_in_the_end_no_orphans() {
     for seed in 1..=8 {
         run_with_seed(seed, 3, async |it| {
             let faults = ObjectFaults { fail: 20, lose_response: 20, ..ObjectFaults::default() };
-            it.objects.set_faults(ObjectFaults { stale_list: 50, ..faults });
+            it.objects.set_faults(faults);
             it.write(15).await;
             it.objects.set_faults(ObjectFaults::default());
             let segments = it.settle().await.remote_segments as usize;

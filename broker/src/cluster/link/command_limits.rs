@@ -1,6 +1,7 @@
 //! Limits the commands that a broker sends to the controller at a time.
 
 use metadata::control::Command;
+use metadata::remote::TieringCommand;
 use runtime::sync::{Permit, Semaphore};
 
 /// The maximum number of commands in flight. At 64 requests, the controller stops reading from the
@@ -10,11 +11,14 @@ const COMMANDS_MAX: u64 = 48;
 const MARKER_COMMANDS_MAX: u64 = 4;
 /// How many may store the offset of a renaming, of which each partition sends one.
 const RENAME_COMMANDS_MAX: u64 = 8;
+/// How many may change a remote log, of which each partition may send one at the same time.
+const TIERING_COMMANDS_MAX: u64 = 16;
 
 pub(super) struct CommandLimits {
     all: Semaphore,
     markers: Semaphore,
     renames: Semaphore,
+    tiering: Semaphore,
 }
 
 impl CommandLimits {
@@ -23,6 +27,7 @@ impl CommandLimits {
             all: Semaphore::new(COMMANDS_MAX),
             markers: Semaphore::new(MARKER_COMMANDS_MAX),
             renames: Semaphore::new(RENAME_COMMANDS_MAX),
+            tiering: Semaphore::new(TIERING_COMMANDS_MAX),
         }
     }
 
@@ -33,6 +38,10 @@ impl CommandLimits {
                 Some(self.markers.acquire(1).await)
             }
             Command::SetRenameOffset(..) => Some(self.renames.acquire(1).await),
+            Command::ChangeRemoteLog(_)
+            | Command::Tiering(
+                TieringCommand::AddManifest(..) | TieringCommand::FinishRecovery(..),
+            ) => Some(self.tiering.acquire(1).await),
             _ => None,
         }
     }

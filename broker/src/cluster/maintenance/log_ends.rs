@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use metadata::control::{Command, LogEnd};
 use metadata::recovery::{awaits_log_ends, generation};
+use metadata::topic_name::is_internal;
 use protocol::LeaderEpoch;
 use runtime::ShardId;
 use storage::Log;
@@ -49,9 +50,12 @@ pub(super) async fn report(shard: Rc<Shard>) {
                  restarted; see docs/user/runbooks/lost-quorum.md"
             );
         }
+        // Until the object store has been read, any other topic may turn out to be tiered.
+        let only_internal = !shard.tiering.is_rolled_forward.get();
         for id in ShardId::all(shard.count()) {
-            let ends =
-                shard.on(id, |target_shard: Rc<Shard>| async move { log_ends(&target_shard) });
+            let ends = shard.on(id, move |target_shard: Rc<Shard>| async move {
+                log_ends(&target_shard, only_internal)
+            });
             for logs in ends.await.unwrap_or_default().chunks(LOGS_PER_COMMAND) {
                 let command = Command::ReportLogEnds { broker, logs: logs.to_vec() };
                 if let Err(error) = shard.decide(command).await {
@@ -63,13 +67,14 @@ pub(super) async fn report(shard: Rc<Shard>) {
     }
 }
 
-fn log_ends(shard: &Shard) -> Vec<LogEnd> {
+fn log_ends(shard: &Shard, only_internal: bool) -> Vec<LogEnd> {
     let (image, broker) = (shard.view.image(), shard.node.broker_id);
     let Some(registration) = image.broker(broker) else { return Vec::new() };
     let reports_start = image.formats() >= protocol::formats::REPLICATED_LOG_START;
     let is_waiting = |log: &Log| {
         let id = log.partition();
         image.partition(id.topic, id.index).is_some_and(awaits_log_ends)
+            && (!only_internal || image.topic(id.topic).is_some_and(|it| is_internal(&it.name)))
     };
     let logs = shard.store.logs().into_iter().filter(is_waiting).map(|log| {
         // An offline log cannot be read, so any other replica is a better leader.

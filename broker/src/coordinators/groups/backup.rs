@@ -6,26 +6,32 @@ use metadata::Image;
 use metadata::remote::backup::{GroupBackup, OffsetBackup};
 use protocol::{ErrorCode, PartitionIndex, TopicPartition};
 
+use super::kind::GroupKind;
 use super::state::GroupPartition;
 use crate::coordinators::engine::with_all_coordinators;
 use crate::shard::Shard;
 
-/// Returns the committed offsets of all groups that this broker coordinates.
+/// Returns the committed offsets of all groups that this broker coordinates, and the ids of its
+/// share groups.
 ///
 /// # Errors
 /// A partition of `__consumer_offsets` is still loading or was closed.
-pub(crate) async fn back_up(shard: &Rc<Shard>) -> Result<Vec<GroupBackup>, ErrorCode> {
+pub(crate) async fn back_up(
+    shard: &Rc<Shard>,
+) -> Result<(Vec<GroupBackup>, Vec<String>), ErrorCode> {
     let lists = with_all_coordinators(shard, |context: &GroupPartition| {
         let groups = context.machine.groups.borrow();
         let copies = groups.iter().map(|(id, group)| {
             let topics = group.offsets.all().map(|(name, all)| (name.to_string(), all.clone()));
-            (id.to_string(), topics.collect::<Vec<_>>())
+            (id.to_string(), matches!(group.kind, GroupKind::Share(_)), topics.collect::<Vec<_>>())
         });
         copies.collect::<Vec<_>>()
     });
     let lists = lists.await?;
     let (image, mut backups): (Rc<Image>, _) = (shard.view.image(), Vec::new());
-    for (id, topics) in lists.into_iter().flatten() {
+    let mut share_groups = Vec::new();
+    for (id, is_share_group, topics) in lists.into_iter().flatten() {
+        share_groups.extend(is_share_group.then(|| id.clone()));
         let mut offsets = Vec::new();
         for (name, partitions) in topics {
             let topic = image.topic_id(&name);
@@ -40,5 +46,5 @@ pub(crate) async fn back_up(shard: &Rc<Shard>) -> Result<Vec<GroupBackup>, Error
         backups.push(GroupBackup { id, offsets });
         shard.world.yield_if_needed().await;
     }
-    Ok(backups)
+    Ok((backups, share_groups))
 }

@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use metadata::remote::Entry;
 use protocol::{ErrorCode, LeaderEpoch, Offset};
 use runtime::TaskClass;
 use runtime::sync::Notify;
@@ -11,6 +12,7 @@ use storage::ReadError;
 
 use super::Partition;
 use crate::partitions::read::visible::read_code;
+use crate::partitions::read::{PartitionFetch, PartitionFetchResult, Tier};
 use crate::partitions::tiered;
 use crate::shard::Shard;
 
@@ -64,7 +66,7 @@ impl Partition {
         shard: &Shard,
     ) -> Result<Option<(Offset, i64)>, ErrorCode> {
         let remote = tiered::remote_log(shard, self.id).unwrap_or_default();
-        let remote = remote.segments_from(0).map(|it| it.max_timestamp).filter(|it| *it >= 0).max();
+        let remote = remote.entries_from(0).map(Entry::max_timestamp).filter(|it| *it >= 0).max();
         let local = self.log.max_timestamp().map(|(timestamp, _batch)| timestamp);
         let Some(largest) = remote.max(local) else { return Ok(None) };
         let mut found = self.offset_for_time(shard, largest).await?;
@@ -123,31 +125,63 @@ impl Partition {
         shard: &Rc<Shard>,
         epoch: LeaderEpoch,
     ) -> EpochEnd {
-        if Some(epoch) >= self.log.first_epoch() || shard.view.image().remote_log(self.id).is_none()
-        {
-            return Ok(self.epoch_end(epoch));
-        }
-        let RemoteEpochs { results, finished } = &self.remote_epochs;
         loop {
-            let finished = finished.notified();
-            let known = results.borrow().get(&epoch).copied();
-            match known {
-                None => self.start_epoch_lookup(shard, epoch),
-                Some(None) => {}
-                Some(Some(Ok(found))) => return Ok(found),
-                Some(Some(Err(code))) => {
-                    results.borrow_mut().remove(&epoch);
-                    return Err(code);
-                }
+            let finished = self.remote_epochs.finished.notified();
+            if let Some(result) = self.try_epoch_end(shard, epoch) {
+                return result;
             }
             finished.await;
         }
+    }
+
+    /// Like [`Self::cached_epoch_end`], but returns `None` while the remote tier is searched.
+    fn try_epoch_end(self: &Rc<Self>, shard: &Rc<Shard>, epoch: LeaderEpoch) -> Option<EpochEnd> {
+        if Some(epoch) >= self.log.first_epoch() || shard.view.image().remote_log(self.id).is_none()
+        {
+            return Some(Ok(self.epoch_end(epoch)));
+        }
+        let results = &self.remote_epochs.results;
+        let known = results.borrow().get(&epoch).copied();
+        match known {
+            None => self.start_epoch_lookup(shard, epoch),
+            Some(Some(Err(_))) => drop(results.borrow_mut().remove(&epoch)),
+            Some(_) => {}
+        }
+        known.flatten()
+    }
+
+    /// See [`crate::partitions::read::visible::VisibleLog::check_divergence`]. The result is loading while the remote tier is searched.
+    #[cold]
+    pub(crate) fn check_divergence(
+        self: &Rc<Self>,
+        shard: &Rc<Shard>,
+        fetch: &PartitionFetch,
+    ) -> Option<PartitionFetchResult> {
+        let visible = self.visible(fetch.committed);
+        match self.try_epoch_end(shard, LeaderEpoch::new(fetch.last_fetched_epoch)?) {
+            Some(Ok(found)) => visible.check_divergence(shard, fetch, |_| found),
+            Some(Err(_)) => Some(PartitionFetchResult::error(ErrorCode::KafkaStorageError)),
+            None => Some(PartitionFetchResult { tier: Tier::Loading, ..visible.offsets(shard, 0) }),
+        }
+    }
+
+    /// Waits until a running search for an epoch ends. Returns false at once if none is running.
+    pub(crate) async fn until_epoch_lookup_ends(&self) -> bool {
+        let is_running = self.remote_epochs.results.borrow().values().any(Option::is_none);
+        if is_running {
+            self.remote_epochs.finished.notified().await;
+        }
+        is_running
     }
 
     fn start_epoch_lookup(self: &Rc<Self>, shard: &Rc<Shard>, epoch: LeaderEpoch) {
         let mut results = self.remote_epochs.results.borrow_mut();
         if results.len() >= REMOTE_EPOCHS_MAX {
             results.retain(|_, result| result.is_none());
+        }
+        if results.len() >= REMOTE_EPOCHS_MAX {
+            // The caller tries again when one of the running searches ends.
+            return;
         }
         results.insert(epoch, None);
         drop(results);

@@ -263,7 +263,7 @@ async fn read_partition(
     let is_watched = watch(&partition.log, end);
     let visible = partition.visible(fetch.committed);
     if fetch.last_fetched_epoch >= 0
-        && let Some(result) = visible.check_divergence(shard, fetch, |it| partition.epoch_end(it))
+        && let Some(result) = partition.check_divergence(shard, fetch)
     {
         if partition.may_have_been_replaced(shard) {
             return PartitionFetchResult::error(ErrorCode::NotLeaderOrFollower);

@@ -49,7 +49,7 @@ impl VisibleLog<'_> {
 
     /// Returns a result with this log's offsets and no records, for a fetch at `offset`.
     #[inline]
-    fn offsets(&self, shard: &Shard, offset: i64) -> PartitionFetchResult {
+    pub(crate) fn offsets(&self, shard: &Shard, offset: i64) -> PartitionFetchResult {
         let Self { log, high_watermark, is_current, .. } = *self;
         // Records that the consumer read from another broker are committed, even if this broker's
         // high watermark is still lower.
@@ -94,7 +94,7 @@ impl VisibleLog<'_> {
         }
         let limit = ReadLimit { max_bytes, end, at_least_one: first };
         while from < log.log_start_offset() {
-            match tiered::read(shard, log.partition(), from.get(), limit) {
+            match tiered::read(shard, log, from.get(), limit) {
                 Ok(RemoteRead::Skip(next)) => {
                     from = Offset::new(next).unwrap_or(end);
                     continue;

@@ -19,6 +19,8 @@ use crate::partitions::partition::Partition;
 use crate::partitions::response::EncodedResponse;
 use crate::partitions::scatter;
 use crate::server::authorizer::Authorizer;
+use crate::shard::Shard;
+use crate::tiering::await_checkpoint;
 
 /// The longest wait for the followers.
 const TIMEOUT_MAX: Duration = Duration::from_secs(60);
@@ -61,11 +63,17 @@ pub(super) async fn handle(
     let trimmed = scatter::each(&request.shard, trims.collect(), trim).await;
     let trimmed: Vec<_> =
         targets.into_iter().zip(trimmed).map(|(first, then)| first.and(then)).collect();
+    let until_durable = |shard: Rc<Shard>, partition: Rc<Partition>, (trimmed, deadline)| async move {
+        let start =
+            await_trim(Rc::clone(&shard), Rc::clone(&partition), (trimmed, deadline)).await?;
+        await_checkpoint(&shard, &partition, deadline).await.map(|()| start)
+    };
     let waits = ids
         .into_iter()
         .zip(&trimmed)
         .map(|(id, start)| (id.filter(|_| start.is_ok()), (start.unwrap_or_default(), deadline)));
-    let replicated = scatter::each(&request.shard, waits.collect(), await_trim).await;
+    let replicated =
+        scatter::each_concurrently(&request.shard, waits.collect(), until_durable).await;
     let mut results = trimmed.into_iter().zip(replicated).map(|(first, then)| first.and(then));
     let mut topics = Vec::with_capacity(body.topics.len());
     for topic in &body.topics {

@@ -114,7 +114,7 @@ pub(in crate::server) async fn respond<'a>(
             queries.push((id, OffsetQuery { epoch, spec, committed }));
         }
     }
-    let mut results = scatter::each(shard, queries, look_up).await.into_iter();
+    let mut results = scatter::each_concurrently(shard, queries, look_up).await.into_iter();
     let mut topics = Vec::with_capacity(body.topics.len());
     for topic in &body.topics {
         let (is_denied, repeated) = (unauthorized.contains(topic.name), &repeated[topic.name]);

@@ -37,7 +37,7 @@ pub(super) async fn handle(
             queries.push((id, (partition.current_leader_epoch, partition.leader_epoch)));
         }
     }
-    let mut results = scatter::each(&request.shard, queries, end_of).await.into_iter();
+    let mut results = scatter::each_concurrently(&request.shard, queries, end_of).await.into_iter();
     let mut topics = Vec::with_capacity(body.topics.len());
     for topic in &body.topics {
         let is_denied = rejected.contains(topic.topic);

@@ -1,8 +1,9 @@
-//! RestoreTieredTopic (key 10110), version 0: creates a topic of a lost cluster with the segments
-//! that are in the object store.
+//! RestoreTieredTopic (key 10110), version 0: executes one step of `corelog tier restore`.
 
 use metadata::acl::{CLUSTER, Operation, ResourceType};
-use metadata::control::{Command, CommandError, Reply};
+use metadata::control::{AlterScram, Command, CommandError, ConfigTarget, Mode, Reply};
+use metadata::remote::{RestoredTopic, TieringCommand};
+use metadata::scram::SecretBytes;
 use protocol::ErrorCode;
 use protocol::kafka::restore_tiered_topic::{
     RestoreTieredTopicRequest, RestoreTieredTopicResponse,
@@ -10,11 +11,12 @@ use protocol::kafka::restore_tiered_topic::{
 
 use super::{Request, RequestError};
 use crate::controller_client::decide::{decide, unexpected};
-use crate::controller_client::tiering::check_config;
 use crate::partitions::response::EncodedResponse;
 use crate::server::authorizer::Authorizer;
+use crate::tiering::ownership;
 
-/// Needs `ALTER` on the cluster, because the request can attach any object of the store to a topic.
+/// Needs `ALTER` on the cluster, because the request can attach any object of the store to a topic,
+/// and for configs and quotas also `ALTER_CONFIGS`.
 pub(super) async fn handle(
     request: &Request,
     authorizer: &Authorizer,
@@ -35,23 +37,74 @@ async fn restore(
     command: &[u8],
 ) -> Result<(), CommandError> {
     authorizer.check(Operation::Alter, ResourceType::Cluster, CLUSTER)?;
-    let invalid = |message: &str| Err(CommandError::new(ErrorCode::InvalidRequest, message));
-    let Ok(Command::RestoreTieredTopic(topic)) = Command::decode(command) else {
-        return invalid("The request does not hold a topic to restore.");
+    let command = Command::decode(command).map_err(|error| invalid(&error.to_string()))?;
+    let (command, names) = match command {
+        Command::RestoreTieredTopic(topic) => {
+            check_topic(request, &topic)?;
+            // The claim comes first, so that all brokers agree on the store.
+            let checked = ownership::check(&request.shard).await;
+            checked.map_err(|problem| {
+                CommandError::new(ErrorCode::KafkaStorageError, problem.to_string())
+            })?;
+            let names = vec![topic.name.clone()];
+            (Command::RestoreTieredTopic(topic), names)
+        }
+        Command::Tiering(TieringCommand::ValidateRestore(ref topic)) => {
+            check_topic(request, topic)?;
+            (command, Vec::new())
+        }
+        Command::AlterScram(alter) if alter.deletions.is_empty() => {
+            let names = alter.upsertions.iter().map(|it| format!("user {}", it.0)).collect();
+            let decoy_key = SecretBytes(security::scram::random::<32>().to_vec());
+            (Command::AlterScram(AlterScram { decoy_key, ..alter }), names)
+        }
+        Command::AlterConfigs(ref changes, mode)
+            if !changes.iter().any(|it| matches!(it.target, ConfigTarget::Topic(_))) =>
+        {
+            authorizer.check(Operation::AlterConfigs, ResourceType::Cluster, CLUSTER)?;
+            let names = changes
+                .iter()
+                .filter(|_| mode == Mode::Apply)
+                .map(|it| format!("configs of {:?}", it.target))
+                .collect();
+            (command, names)
+        }
+        Command::AlterQuotas(ref changes, mode) => {
+            authorizer.check(Operation::AlterConfigs, ResourceType::Cluster, CLUSTER)?;
+            let names = changes
+                .iter()
+                .filter(|_| mode == Mode::Apply)
+                .map(|it| format!("quotas of {:?}", it.entity))
+                .collect();
+            (command, names)
+        }
+        _ => return Err(invalid("The request does not hold a step of a restore.")),
     };
-    let name = topic.name.clone();
-    if metadata::topic_name::check(&name).is_err()
-        || metadata::topic_name::collide(&name, metadata::topic_name::AUDIT)
-    {
-        return invalid("A topic of this name cannot be restored.");
-    }
-    let shard = &request.shard;
-    topic.configs.iter().try_for_each(|(key, value)| check_config(shard, key, Some(value)))?;
-    let result = match decide(shard, Command::RestoreTieredTopic(topic)).await {
-        Ok(Reply::Tiered(result)) => result,
-        Ok(_) => Err(unexpected()),
-        Err(error) => Err(error),
-    };
-    request.audit(std::iter::once(name.as_str()), [&result]);
+    let result = decide(&request.shard, command).await.and_then(|reply| match reply {
+        Reply::Tiered(result) => result,
+        Reply::AlterConfigs(results) | Reply::AlteredQuotas(results) => {
+            results.into_iter().collect()
+        }
+        Reply::AlteredScram(results) => results.into_iter().try_for_each(|it| it.1),
+        _ => Err(unexpected()),
+    });
+    request.audit_many(names.iter().map(String::as_str), names.iter().map(|_| &result)).await;
     result
+}
+
+fn invalid(message: &str) -> CommandError {
+    CommandError::new(ErrorCode::InvalidRequest, message)
+}
+
+fn check_topic(request: &Request, topic: &RestoredTopic) -> Result<(), CommandError> {
+    if metadata::topic_name::check(&topic.name).is_err()
+        || metadata::topic_name::collide(&topic.name, metadata::topic_name::AUDIT)
+    {
+        return Err(invalid("A topic of this name cannot be restored."));
+    }
+    if request.shard.config.object_storage.is_none() {
+        let message = "The broker has no object store: start it with --object-storage.";
+        return Err(CommandError::new(ErrorCode::InvalidConfig, message));
+    }
+    Ok(())
 }

@@ -25,7 +25,7 @@ pub(super) async fn list(request: &Request<'_>) -> Result<EncodedResponse, Nativ
         let (epoch, spec) = (entry.leader_epoch, offset_spec(entry.timestamp));
         (is_allowed.then_some(entry.partition), OffsetQuery { epoch, spec, committed })
     });
-    let results = scatter::each(request.shard, queries.collect(), look_up).await;
+    let results = scatter::each_concurrently(request.shard, queries.collect(), look_up).await;
     let outcomes: Vec<ListOffsetsOutcome> = body
         .entries()
         .zip(results.into_iter().zip(allowed))

@@ -34,6 +34,7 @@ fn configured(settings: &[(&str, &str)]) -> BrokerConfig {
         any_file_system: false,
         client_metrics_decoder: None,
         object_storage: None,
+        backup_key: None,
         recorder: Default::default(),
         kafka_settings: settings.collect(),
         authorization: None,

@@ -29,6 +29,9 @@ fn tiers(remote: &[i64], local: &[i64]) -> Tiers {
     };
     Tiers {
         remote: Rc::new(log),
+        oldest: None,
+        is_store_verified: true,
+        disk: DiskState::Healthy,
         local: local.windows(2).map(segment).collect(),
         local_start: local[0],
         committed: end,
@@ -91,4 +94,45 @@ fn timestamps_in_the_future_expire_by_upload_time() {
     assert_eq!(tiers.expired_until(), None);
     tiers.now_ms += 1;
     assert_eq!(tiers.expired_until(), Some(200), "the active segment stays");
+}
+
+#[test]
+fn nothing_is_deleted_locally_until_the_store_is_known_to_be_the_right_one() {
+    let mut tiers = tiers(&[0, 200], &[0, 100, 200, 300]);
+    tiers.is_store_verified = false;
+    assert_eq!(tiers.next_local_start(), None);
+}
+
+#[test]
+fn a_full_disk_frees_uploaded_segments_and_ends_the_copy_lag() {
+    let mut tiers = tiers(&[0, 300], &[0, 100, 200, 300, 400, 500]);
+    (tiers.config.local_retention_bytes, tiers.config.copy_lag_ms) = (None, None);
+    assert_eq!((tiers.next_local_start(), tiers.next_upload()), (None, None));
+    tiers.disk = DiskState::Low;
+    assert_eq!(tiers.next_local_start(), Some(100));
+    tiers.disk = DiskState::Full;
+    assert_eq!((tiers.next_local_start(), tiers.next_upload()), (Some(300), Some((300..400, 100))));
+}
+
+#[test]
+fn a_manifest_expires_like_its_segments_and_never_earlier() {
+    let bounds: Vec<i64> = (0..=12).map(|it| it * 10).collect();
+    for (start, limit) in
+        (0..70).step_by(10).flat_map(|start| (0..130).step_by(5).map(move |it| (start, it)))
+    {
+        let mut flat = tiers(&bounds, &[120, 121]);
+        let (mut packed, segments) =
+            (tiers(&bounds, &[120, 121]), flat.remote.tail()[..8].to_vec());
+        let manifest = Manifest::of(&segments, LeaderEpoch::ZERO, 1).unwrap();
+        assert!(Rc::make_mut(&mut packed.remote).add_manifest(manifest));
+        for tiers in [&mut flat, &mut packed] {
+            assert!(Rc::make_mut(&mut tiers.remote).advance(0, start));
+            tiers.retention_bytes = Some(limit);
+        }
+        assert!(packed.expired_until() <= flat.expired_until(), "from {start} to {limit} bytes");
+        assert_eq!(packed.manifest_to_read(), Some(&manifest));
+        packed.oldest =
+            Some(Rc::new(OldestSegments { manifest: manifest.name, skipped: (0, 0), segments }));
+        assert_eq!(packed.expired_until(), flat.expired_until(), "from {start} to {limit} bytes");
+    }
 }

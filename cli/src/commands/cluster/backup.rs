@@ -92,6 +92,8 @@ async fn fetch(
     world: &World,
     config: ClusterConfig,
 ) -> Result<(BackupReport, BTreeMap<i32, i64>), CliError> {
+    // The whole metadata is one response.
+    let config = ClusterConfig { response_bytes_max: i32::MAX as usize, ..config };
     let mut addresses: BTreeSet<String> = config.bootstrap.iter().cloned().collect();
     // After the loss of the quorum, brokers may be isolated and reject Metadata requests.
     let connected = world.timeout(VERSION_TIMEOUT, Cluster::connect(world, config.clone())).await;

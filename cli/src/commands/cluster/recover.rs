@@ -9,10 +9,12 @@ use clap::Args;
 use coordinator::{CoordinatorConfig, Quorum, RecoveryOptions, RecoveryReport};
 use metadata::backup::Backup;
 use protocol::BrokerId;
+use security::nodes::Node;
 use serde_json::json;
 
 use crate::commands::server::COORDINATOR_DIR;
 use crate::support::error::CliError;
+use crate::support::members;
 use crate::support::print::print_line;
 use crate::support::serve::read_file;
 
@@ -21,7 +23,7 @@ const MAY_BE_LOST: [&str; 4] = [
     "topics and partitions that were created later; brokers move their logs to .stray",
     "later reassignments; a replica that has moved counts as empty",
     "later changes of configs, ACLs, quotas and passwords; revoked access is granted again",
-    "later deletions; a deleted topic returns without its records, and deleted records of a tiered topic may return",
+    "later deletions; a deleted topic returns without its records",
 ];
 
 /// Arguments of `corelog cluster recover`.
@@ -127,7 +129,13 @@ fn coordinator_config(args: &RecoverArgs) -> Result<CoordinatorConfig, CliError>
     };
     let unused = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let config = CoordinatorConfig::new(id, dir, unused, quorum);
-    Ok(CoordinatorConfig { any_file_system: file.any_file_system, ..config })
+    let folder = args.config.as_deref().and_then(Path::parent).unwrap_or(Path::new(""));
+    let members = file.members.map(|it| members::load(&it, folder, Node::Coordinator(id)));
+    Ok(CoordinatorConfig {
+        any_file_system: file.any_file_system,
+        members: members.transpose()?,
+        ..config
+    })
 }
 
 fn read_backup(path: &Path) -> Result<Backup, CliError> {
@@ -202,7 +210,7 @@ fn print_report(
         lines.push(format!("only lost brokers were in sync for: {}", at_risk.join(" ")));
     }
     lines.push(format!(
-        "after a recovery, the coordinators at {} discard their logs, even if their quorum works",
+        "after a recovery, the coordinators at {} discard their logs",
         config.quorum
     ));
     lines.push(match previous_contents {

@@ -1,18 +1,20 @@
 //! `corelog tier scrub`: compares the objects in the store with the segments in the metadata.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Args;
+use client::tiering::{ObjectReader, ReadError, Retrying};
 use client::{Admin, Cluster};
-use inspect::tiering::RemoteLogsQuery;
+use inspect::tiering::{RemoteLogsQuery, StoreProblem, TieringQuery};
 use metadata::Record;
-use metadata::remote::RemoteLog;
 use metadata::remote::backup::replaced_directory;
-use metadata::remote::objects::{ObjectKey, TOPICS_DIRECTORY};
+use metadata::remote::objects::{Namespace, ObjectKey};
+use metadata::remote::{RemoteLog, RemoteSegment, segments_from};
 use protocol::{TopicId, TopicPartition};
-use runtime::{LIST_PAGE_OBJECTS, ObjectStore};
+use runtime::{LIST_PAGE_OBJECTS, ObjectInfo, ObjectStore};
 use serde_json::json;
 
 use super::{TierArgs, offsets_text};
@@ -48,6 +50,9 @@ async fn remote_logs(admin: &Admin) -> Result<RemoteLogs, CliError> {
                 Ok(Record::RemoteSegmentAdded { partition, segment }) => {
                     logs.entry(partition).or_default().add(segment)
                 }
+                Ok(Record::RemoteManifestAdded { partition, manifest }) => {
+                    logs.entry(partition).or_default().add_manifest(manifest)
+                }
                 _ => return Err(CliError::Unfinished("the broker runs a newer release".into())),
             };
         }
@@ -58,87 +63,185 @@ async fn remote_logs(admin: &Admin) -> Result<RemoteLogs, CliError> {
     }
 }
 
+/// Fails unless the cluster's metadata is the authority on the store.
+async fn check_ownership(admin: &Admin, store: Retrying<'_>) -> Result<(), CliError> {
+    let own_id = admin.describe_cluster().await?.cluster_id.unwrap_or_default();
+    if let Some(marker) =
+        list_all(store.world, store.store, &replaced_directory(&own_id)).await?.pop()
+    {
+        return Err(CliError::Unfinished(format!(
+            "{}; scrub that cluster",
+            StoreProblem::Replaced(marker.key)
+        )));
+    }
+    let query = TieringQuery { topic: None, problems_only: true };
+    for (_, report) in admin.inspect_all(&query, Duration::from_secs(10)).await? {
+        let report = report?;
+        if let Some(problem @ (StoreProblem::Copy | StoreProblem::TakingOver)) =
+            report.store_problem
+        {
+            return Err(CliError::Unfinished(problem.to_string()));
+        }
+        if !report.recovering.is_empty() {
+            let message = "partitions are being recovered from the object store; try again later";
+            return Err(CliError::Unfinished(message.to_owned()));
+        }
+    }
+    Ok(())
+}
+
+/// The findings so far.
+struct Scrub<'a> {
+    store: Retrying<'a>,
+    json: bool,
+    out: &'a mut dyn Write,
+    segments: u64,
+    missing: u64,
+    orphans: Vec<String>,
+}
+
+impl Scrub<'_> {
+    fn report(&mut self, kind: &str, key: &str, detail: &str) -> Result<(), CliError> {
+        self.missing += u64::from(!matches!(kind, "orphan" | "unknown"));
+        match self.json {
+            true => print_line(
+                self.out,
+                &json!({"kind": kind, "key": key, "detail": detail}).to_string(),
+            ),
+            false => print_line(self.out, &format!("{kind}: {key}: {detail}")),
+        }
+    }
+
+    /// Checks one partition whose remote log was `log` before its objects were listed. Returns the
+    /// kind and the key of each object that is missing or damaged.
+    async fn check(
+        &mut self,
+        partition: TopicPartition,
+        log: &RemoteLog,
+        sizes: &BTreeMap<ObjectKey, u64>,
+    ) -> Result<Vec<(&'static str, ObjectKey)>, CliError> {
+        let (mut missing, mut loaded) = (Vec::new(), BTreeMap::new());
+        for manifest in log.manifests() {
+            match self.store.manifest(partition, manifest).await {
+                Ok(segments) => drop(loaded.insert(manifest.name, segments)),
+                Err(ReadError::Missing(_)) => missing.push(("missing", manifest.key(partition))),
+                Err(ReadError::Corrupt(..)) => missing.push(("corrupt", manifest.key(partition))),
+                Err(ReadError::Request(error)) => return Err(failed(self.store.store, &error)),
+            }
+        }
+        let lists = loaded.values().map(Vec::as_slice).chain([log.tail()]);
+        for segment in lists.flat_map(|it| segments_from(it, log.start())) {
+            self.segments += 1;
+            missing.extend(check_segment(partition, segment, sizes));
+        }
+        for key in sizes.keys() {
+            let entry = log.entry_at(key.segment.end.saturating_sub(1));
+            if log.is_garbage(key, entry.and_then(|it| loaded.get(&it.name())).map(Vec::as_slice)) {
+                self.orphans.push(key.to_string());
+                self.report(
+                    "orphan",
+                    &key.to_string(),
+                    "expired, or left by an incomplete upload",
+                )?;
+            }
+        }
+        Ok(missing)
+    }
+}
+
+fn check_segment(
+    partition: TopicPartition,
+    segment: &RemoteSegment,
+    sizes: &BTreeMap<ObjectKey, u64>,
+) -> Vec<(&'static str, ObjectKey)> {
+    let index = ObjectKey::index(Namespace::Tiered, partition, segment.name);
+    let data = (0..segment.parts).map(|part| index.data(part));
+    let absent = data.clone().chain([index]).filter(|key| !sizes.contains_key(key));
+    let absent: Vec<_> = absent.map(|key| ("missing", key)).collect();
+    let bytes: u64 = data.filter_map(|key| sizes.get(&key)).sum();
+    if absent.is_empty() && bytes != segment.bytes { vec![("wrong size", index)] } else { absent }
+}
+
 pub(super) async fn run(
     cluster: &Cluster,
     store: &ObjectStore,
     args: &ScrubArgs,
     out: &mut dyn Write,
 ) -> Result<ExitCode, CliError> {
-    let (admin, world) = (Admin::new(cluster), cluster.world());
-    let own_id = admin.describe_cluster().await?.cluster_id.unwrap_or_default();
-    if let Some(marker) = list_all(world, store, &replaced_directory(&own_id)).await?.first() {
-        return Err(CliError::Unfinished(format!(
-            "another cluster was restored from this cluster's objects ({}); scrub that cluster",
-            marker.key
-        )));
-    }
-    // Only a segment that is listed both before and after the listing must be in the listing.
+    let (admin, reader) = (Admin::new(cluster), Retrying { world: cluster.world(), store });
+    check_ownership(&admin, reader).await?;
     let before = remote_logs(&admin).await?;
-    let listing = list_all(world, store, TOPICS_DIRECTORY).await?;
-    let after = remote_logs(&admin).await?;
     let names: BTreeMap<TopicId, String> =
         admin.list_topics().await?.into_iter().map(|it| (it.id, it.name)).collect();
-    let sizes: BTreeMap<&str, u64> = listing.iter().map(|it| (&*it.key, it.bytes)).collect();
-    let mut report = |kind: &str, key: &str, detail: &str| match args.common.json {
-        true => print_line(out, &json!({"kind": kind, "key": key, "detail": detail}).to_string()),
-        false => print_line(out, &format!("{kind}: {key}: {detail}")),
+    let mut scrub = Scrub {
+        store: reader,
+        json: args.common.json,
+        out,
+        segments: 0,
+        missing: 0,
+        orphans: Vec::new(),
     };
-
-    let (mut segments, mut missing) = (0, 0);
+    let (mut objects, mut bytes, mut unknown) = (0_u64, 0, BTreeMap::<String, u64>::new());
+    let count = |object: ObjectInfo| {
+        (objects, bytes) = (objects + 1, bytes + object.bytes);
+        if ObjectKey::parse(&object.key).is_none_or(|key| !before.contains_key(&key.partition)) {
+            let directory = object.key.rsplit_once('/').map_or(&*object.key, |it| it.0);
+            *unknown.entry(directory.to_owned()).or_default() += 1;
+        }
+    };
+    reader
+        .for_each(Namespace::Tiered.segments(), count)
+        .await
+        .map_err(|error| failed(store, &error))?;
+    // One partition at a time, because the keys of a petabyte take gigabytes of memory.
+    let (mut suspects, mut pending) = (Vec::new(), 0);
     for (&partition, log) in &before {
-        let Some((name, now)) = names.get(&partition.topic).zip(after.get(&partition)) else {
+        let listing =
+            list_all(reader.world, store, &Namespace::Tiered.segments_of(partition)).await?;
+        if names.contains_key(&partition.topic) {
+            let sizes =
+                listing.iter().filter_map(|it| Some((ObjectKey::parse(&it.key)?, it.bytes)));
+            suspects.extend(scrub.check(partition, log, &sizes.collect()).await?);
             continue;
-        };
-        for segment in log.segments_from(0).filter(|it| now.lists(&it.name)) {
-            segments += 1;
-            let key = |part| ObjectKey { partition, segment: segment.name, part }.to_string();
-            let offsets = offsets_text(&(segment.name.base..segment.name.end));
-            let detail = format!("topic {name}, partition {}, offsets {offsets}", partition.index);
-            let data: Vec<String> = (0..segment.parts).map(|part| key(Some(part))).collect();
-            let (index, known) = (key(None), missing);
-            for key in data.iter().chain([&index]).filter(|key| !sizes.contains_key(key.as_str())) {
-                missing += 1;
-                report("missing", key, &detail)?;
-            }
-            let bytes: u64 = data.iter().filter_map(|key| sizes.get(key.as_str())).sum();
-            if missing == known && bytes != segment.bytes {
-                missing += 1;
-                report("wrong size", &index, &detail)?;
-            }
+        }
+        // Not deleted here: the topic may merely be hidden from this user.
+        for object in listing {
+            pending += 1;
+            scrub.report("orphan", &object.key, "its topic was deleted; a broker deletes it")?;
         }
     }
-
-    let (mut orphans, mut pending) = (Vec::new(), 0);
-    let mut unknown: BTreeMap<&str, u64> = BTreeMap::new();
-    for object in &listing {
-        let key = ObjectKey::parse(&object.key);
-        match key.and_then(|key| Some((key, after.get(&key.partition)?))) {
-            None => {
-                let directory = object.key.rsplit_once('/').map_or(&*object.key, |it| it.0);
-                *unknown.entry(directory).or_default() += 1;
-            }
-            Some((key, _)) if !names.contains_key(&key.partition.topic) => {
-                // Not deleted here: the topic may merely be hidden from this user.
-                pending += 1;
-                report("orphan", &object.key, "its topic was deleted; a broker deletes it")?;
-            }
-            Some((key, log)) if log.is_garbage(&key.segment) => {
-                orphans.push(object.key.clone());
-                report("orphan", &object.key, "expired, or left by an incomplete upload")?;
-            }
-            Some(_) => {}
+    // Brokers may have deleted objects during the listing.
+    let after = remote_logs(&admin).await?;
+    let topics: BTreeSet<TopicId> = admin.list_topics().await?.iter().map(|it| it.id).collect();
+    for (kind, key) in suspects {
+        let TopicPartition { topic, index } = key.partition;
+        if topics.contains(&topic)
+            && after.get(&key.partition).is_some_and(|log| !log.is_garbage(&key, None))
+        {
+            let offsets = offsets_text(&(key.segment.base..key.segment.end));
+            let detail = format!("topic {}, partition {index}, offsets {offsets}", names[&topic]);
+            scrub.report(kind, &key.to_string(), &detail)?;
         }
     }
+    let is_new = |directory: &String| {
+        after.keys().any(|it| Namespace::Tiered.segments_of(*it) == *directory)
+    };
+    unknown.retain(|directory, _| before.len() == after.len() || !is_new(directory));
     for (directory, count) in &unknown {
-        report("unknown", directory, &format!("{count} objects of no topic of this cluster"))?;
+        scrub.report(
+            "unknown",
+            directory,
+            &format!("{count} objects of no topic of this cluster"),
+        )?;
     }
+    let Scrub { out, segments, missing, orphans, .. } = scrub;
     let (mut deleted, unknown) = (0, unknown.values().sum::<u64>());
     for keys in orphans.chunks(LIST_PAGE_OBJECTS).filter(|_| args.delete_orphans) {
-        store.delete(world, keys.to_vec()).await.map_err(|error| failed(store, &error))?;
+        check_ownership(&admin, reader).await?;
+        store.delete(reader.world, keys.to_vec()).await.map_err(|error| failed(store, &error))?;
         deleted += keys.len();
     }
     let orphaned = orphans.len() + pending;
-    let (objects, bytes) = (listing.len(), sizes.values().sum::<u64>());
     let summary = match args.common.json {
         true => json!({
             "kind": "summary", "objects": objects, "bytes": bytes, "segments": segments,

@@ -21,7 +21,7 @@ pub(super) async fn of(
     if !configs.iter().any(enables) {
         return Vec::new();
     }
-    let query = TieringQuery { topic: Some(topic.to_owned()) };
+    let query = TieringQuery { topic: Some(topic.to_owned()), problems_only: false };
     let reports = admin.inspect_all(&query, Duration::from_secs(5)).await.unwrap_or_default();
     let reports = reports.into_iter().filter_map(|(_, report)| report.ok());
     let mut partitions: Vec<_> = reports.flat_map(|report| report.partitions).collect();

@@ -6,7 +6,7 @@ use super::super::{ClientError, Peer};
 use super::{Reply, check_error_code};
 
 impl Peer {
-    /// Sends an encoded `RestoreTieredTopic` command.
+    /// Sends an encoded controller command.
     pub(crate) async fn restore_tiered_topic(&self, command: &[u8]) -> Result<(), ClientError> {
         let shared = &self.kafka()?.shared;
         let reply = shared.call(&RestoreTieredTopicRequest { command }).await?;

@@ -7,6 +7,7 @@ use super::super::{
 };
 use super::{DecodeError, Field, Fields, decode, encode, structs, variants};
 use crate::record::{BoundaryKind, BrokerRecord, DeferredMarker, LogBoundary, MemberKey};
+use crate::remote::TieringCommand;
 
 /// The highest command kind.
 const NEWEST: u8 = 48;
@@ -53,6 +54,7 @@ variants! { Command:
     30 ChangeRemoteLog(change);
     31 RemoveRemoteLogs(topic);
     32 RestoreTieredTopic(topic);
+    33 Tiering(command);
     40 ReportLogEnds { broker, logs };
     41 DescribeSettings;
     42 ReportUnreachable { broker, peer };
@@ -62,6 +64,14 @@ variants! { Command:
     46 RecoverTopicName(topic, name, leader_epoch);
     47 SetRenameOffset(boundary, leader_epoch);
     48 RotateMemberKey(key);
+}
+
+variants! { TieringCommand:
+    1 AddManifest(partition, leader_epoch, manifest);
+    2 FinishRecovery(partition, leader_epoch, log);
+    3 Claim(expected, claim);
+    4 RollForward(topic);
+    5 ValidateRestore(topic);
 }
 
 variants! { BoundaryKind:

@@ -248,7 +248,10 @@ pub(crate) async fn get_topic(request: &Request) -> Result<Response> {
 
 async fn tier_status(request: &Request, topic: &str) -> Result<TierStatus> {
     let mut tier = TierStatus::default();
-    for (_, report) in request.inspect(&TieringQuery { topic: Some(topic.to_owned()) }).await? {
+    for (_, report) in request
+        .inspect(&TieringQuery { topic: Some(topic.to_owned()), problems_only: false })
+        .await?
+    {
         tier.object_storage = tier.object_storage.or(report.object_storage);
         for partition in report.partitions {
             tier.local_bytes += partition.local_bytes;

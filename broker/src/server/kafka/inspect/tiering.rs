@@ -23,20 +23,27 @@ pub(super) async fn report(
     authorizer: &Authorizer,
     query: TieringQuery,
 ) -> Result<TieringReport, CommandError> {
-    let (shard, mut partitions) = (&request.shard, Vec::new());
+    let (shard, mut all) = (&request.shard, TieringReport::default());
     for id in ShardId::all(shard.count()) {
-        let topic = query.topic.clone();
-        let led = shard.on(id, move |owner: Rc<Shard>| async move {
-            tiering::describe(&owner, topic.as_deref())
+        let query = query.clone();
+        let own = shard.on(id, move |owner: Rc<Shard>| async move {
+            tiering::report::describe(&owner, &query).await
         });
-        let led = led.await.map_err(|gone| CommandError::new(gone.code(), gone.to_string()))?;
-        partitions.extend(led);
+        let own = own.await.map_err(|gone| CommandError::new(gone.code(), gone.to_string()))?;
+        all.object_storage = own.object_storage;
+        all.store_problem = all.store_problem.or(own.store_problem);
+        all.backup_error = all.backup_error.or(own.backup_error);
+        all.partitions.extend(own.partitions);
+        all.recovering.extend(own.recovering);
+        all.failed_snapshots.extend(own.failed_snapshots);
     }
-    partitions
-        .retain(|it| authorizer.is_allowed(Operation::Describe, ResourceType::Topic, &it.topic));
-    partitions.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
-    let object_storage = shard.config.object_storage.as_ref().map(|it| it.url().to_owned());
-    Ok(TieringReport { object_storage, partitions })
+    let is_visible =
+        |topic: &str| authorizer.is_allowed(Operation::Describe, ResourceType::Topic, topic);
+    all.partitions.retain(|it| is_visible(&it.topic));
+    all.recovering.retain(|it| is_visible(&it.topic));
+    all.failed_snapshots.retain(|it| is_visible(&it.topic));
+    all.partitions.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+    Ok(all)
 }
 
 /// The report holds topic ids but no names.
@@ -53,13 +60,19 @@ pub(super) async fn remote_logs(
         let (topic, partition) = (id.topic.get(), id.index.get());
         if (topic, partition) != (cursor.topic, cursor.partition) {
             cursor = RemoteLogsCursor { topic, partition, offset: -1 };
+            // A partition's entries are replaced over time, so one page should hold all of them.
+            if records.len() >= PAGE_RECORDS / 2 {
+                return Ok(RemoteLogsReport { records, next: Some(cursor) });
+            }
         }
         for record in log.records(id, cursor.offset) {
             if records.len() >= PAGE_RECORDS {
                 return Ok(RemoteLogsReport { records, next: Some(cursor) });
             }
-            if let Record::RemoteSegmentAdded { segment, .. } = &record {
-                cursor.offset = segment.name.end;
+            match &record {
+                Record::RemoteSegmentAdded { segment, .. } => cursor.offset = segment.name.end,
+                Record::RemoteManifestAdded { manifest, .. } => cursor.offset = manifest.name.end,
+                _ => {}
             }
             records.push(record.to_bytes());
         }

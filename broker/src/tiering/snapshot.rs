@@ -1,0 +1,285 @@
+//! Copies compacted partitions to the object store, so that a restore can bring them back.
+//!
+//! A snapshot is a list of segments: a full copy of the committed log, followed by increments.
+//! Compaction goes on while it is written, which is safe under two conditions. The snapshot must
+//! reach every record for which compaction has removed an older one. And no tombstone or transaction
+//! marker may be removed between the upload of the records that it applies to and its own.
+
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+
+use client::tiering::{ObjectReader, ReadError, complete_segments};
+use metadata::remote::objects::{Namespace, ObjectKey};
+use metadata::remote::{RemoteLog, SegmentName};
+use runtime::{Nanos, TaskClass};
+use storage::Log;
+
+use super::error::TieringError;
+use super::upload::Upload;
+use super::{
+    Limits, catch_up, checkpoint, has_manifests, ownership, progress, sweep, task_interval,
+    topic_state,
+};
+use crate::partitions::partition::Partition;
+use crate::shard::tiering::Activity;
+use crate::shard::tiering::progress::SnapshotProgress;
+use crate::shard::{Shard, settings};
+
+const NAMESPACE: Namespace = Namespace::Snapshots;
+/// A segment of a snapshot ends with the local segment that takes it to this size.
+const SEGMENT_BYTES: u64 = 256 << 20;
+/// A snapshot with this many increments is replaced by a full copy.
+const INCREMENTS_MAX: u64 = 1_000;
+/// A snapshot that holds records which compaction has removed is replaced after this time.
+const AGE_MAX_MS: i64 = 86_400_000;
+
+/// The shortest and the longest interval between two snapshots of a partition.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Schedule {
+    shortest: Duration,
+    longest: Duration,
+}
+
+impl Schedule {
+    /// Returns `None` if the cluster takes no snapshots.
+    pub(super) fn of(shard: &Shard) -> Option<Self> {
+        let image = shard.view.image();
+        let millis = settings::layers(shard, &image).number("remote.log.snapshot.interval.ms");
+        let longest = Duration::from_millis(millis.filter(|_| has_manifests(shard))?);
+        Some(Self { shortest: task_interval(shard).min(longest), longest })
+    }
+
+    /// The interval for a partition that has been changing for `busy`. A topic that changes rarely,
+    /// such as that of the schemas, is copied promptly, and a busy one costs few requests.
+    fn interval(self, busy: Duration) -> Duration {
+        (busy / 4).clamp(self.shortest, self.longest)
+    }
+}
+
+pub(super) fn applies_to(partition: &Partition) -> bool {
+    let config = partition.config();
+    config.cleanup.compact && config.tiering.is_none() && !partition.is_internal
+}
+
+fn committed(partition: &Partition) -> i64 {
+    partition.high_watermark().min(partition.log.durable_offset().get())
+}
+
+/// Whether a snapshot should be replaced by a full copy of a log of `local_bytes`.
+fn is_outgrown(snapshot: &RemoteLog, local_bytes: u64, now_ms: i64) -> bool {
+    let age_ms = snapshot.tail().first().map_or(0, |it| now_ms.saturating_sub(it.uploaded_ms));
+    snapshot.bytes() > local_bytes.saturating_mul(2).saturating_add(1 << 20)
+        || snapshot.segment_count() > INCREMENTS_MAX + snapshot.bytes() / SEGMENT_BYTES
+        || age_ms >= AGE_MAX_MS && snapshot.bytes() > local_bytes
+}
+
+pub(super) fn start_if_due(
+    shard: &Rc<Shard>,
+    partition: &Rc<Partition>,
+    schedule: Schedule,
+    limits: &Rc<Limits>,
+) {
+    // An empty log, as on a replaced disk, must not replace a snapshot.
+    if !applies_to(partition) || committed(partition) == 0 || !partition.is_current() {
+        return;
+    }
+    let state =
+        Rc::clone(progress(shard, partition).snapshots.borrow_mut().get_or_insert_default());
+    let (log, now, topic) = (&partition.log, shard.world.now(), topic_state(shard, partition));
+    let (latest, has_succeeded) = (state.latest.borrow().clone(), state.topic.borrow().is_some());
+    let is_trimmed = latest.as_ref().is_some_and(|it| it.start() < log.log_start_offset().get());
+    let is_changed = is_trimmed
+        || state.topic.borrow().as_ref() != Some(&topic)
+        || !state.checkpoints.obsolete.borrow().is_empty() && ownership::may_delete(shard)
+        || latest.is_none_or(|it| {
+            it.next() < committed(partition)
+                || is_outgrown(&it, log.size_bytes(), shard.world.wall_ms())
+        });
+    let (busy_since, last): (Nanos, Option<Nanos>) =
+        state.attempts.get().map_or((now, None), |it| (it.0, Some(it.1)));
+    let interval = schedule.interval(last.map_or(Duration::ZERO, |last| last.since(busy_since)));
+    let waited = last.map_or(Duration::MAX, |last| now.since(last));
+    // Deleted records leave the store without delay.
+    let is_due = waited >= interval || is_trimmed && has_succeeded;
+    if !is_changed || !is_due || state.is_running.replace(true) {
+        return;
+    }
+    state.attempts.set(Some((if waited / 2 > interval { now } else { busy_since }, now)));
+    let (shard, partition, limits) = (Rc::clone(shard), Rc::clone(partition), Rc::clone(limits));
+    shard.world.clone().spawn(TaskClass::Background, async move {
+        let turn = limits.snapshots.acquire(1).await;
+        let outcome = write(&shard, &partition, &state, &limits).await;
+        drop(turn);
+        state.topic.replace(outcome.is_ok().then_some(topic));
+        state.is_swept.set(state.is_swept.get() && outcome.is_ok());
+        if !partition.has_resigned() && !shard.is_stopping() {
+            shard.tiering.note(
+                partition.id,
+                Activity::Snapshot,
+                outcome.err().and_then(|it| it.of_partition()),
+            );
+        }
+        state.is_running.set(false);
+    });
+}
+
+/// Whether the snapshot's records are a prefix of the log's.
+fn is_prefix(snapshot: &RemoteLog, log: &Log) -> bool {
+    snapshot.last().is_some_and(|last| {
+        log.epoch_at(last.name().end - 1).is_some_and(|epoch| epoch.get() == last.last_epoch())
+    })
+}
+
+/// Tombstones and transaction markers from this offset on have not been removed.
+fn removable_below(log: &Log) -> i64 {
+    log.cleaned_offset().max(log.compaction_bounds().removal).get()
+}
+
+/// Reads the snapshot of a former leader, and its digest if it is complete. Otherwise returns the
+/// part that a restore could use.
+async fn read_latest(
+    shard: &Shard,
+    partition: &Partition,
+) -> Result<(Rc<RemoteLog>, Option<u32>), TieringError> {
+    let (key, stored) = match shard.tiering.current_checkpoint(NAMESPACE, partition.id).await {
+        Ok(Some((key, checkpoint))) => (key, checkpoint.log),
+        Ok(None) | Err(ReadError::Corrupt(..)) => return Ok((Rc::default(), None)),
+        Err(error) => return Err(error.into()),
+    };
+    let mut usable = RemoteLog::empty(0, stored.start());
+    let complete = complete_segments(&*shard.tiering, partition.id, &stored).await?;
+    let is_intact = complete.iter().all(|it| usable.add(*it)) && usable == stored;
+    Ok((Rc::new(usable), is_intact.then_some(key.digest)))
+}
+
+async fn write(
+    shard: &Rc<Shard>,
+    partition: &Partition,
+    state: &SnapshotProgress,
+    limits: &Limits,
+) -> Result<(), TieringError> {
+    let (id, log) = (partition.id, &partition.log);
+    if partition.has_resigned() {
+        return Err(TieringError::NotLeader);
+    }
+    ownership::check(shard).await?;
+    let known = state.latest.borrow().clone().filter(|_| state.is_own.get());
+    let (latest, digest) = match known {
+        Some(latest) => (latest, None),
+        None => read_latest(shard, partition).await?,
+    };
+    let start = log.log_start_offset().get();
+    let is_complete = latest.next() >= committed(partition) && latest.start() >= start;
+    let is_replaced =
+        !is_prefix(&latest, log) || is_outgrown(&latest, log.size_bytes(), shard.world.wall_ms());
+    if is_complete
+        && !is_replaced
+        && digest == Some(checkpoint::current(shard, id, &latest)?.digest(NAMESPACE))
+    {
+        state.latest.replace(Some(latest));
+        return Ok(());
+    }
+    if !state.is_swept.get() {
+        // Also identifies the cluster that must delete the objects if the topic is deleted.
+        publish(shard, partition, state, Rc::clone(&latest)).await?;
+    }
+    // A tombstone that was not committed when the last increment began is kept at least this long.
+    let retention_ms = i64::try_from(partition.config().delete_retention_ms).unwrap_or(i64::MAX);
+    let is_recent = |since_ms: i64| shard.world.wall_ms().saturating_sub(since_ms) < retention_ms;
+    let can_extend = |it: &RemoteLog| {
+        it.tail()
+            .last()
+            .is_none_or(|last| removable_below(log) <= last.name.end || is_recent(last.uploaded_ms))
+    };
+    let mut next = if is_replaced || !is_complete && !can_extend(&latest) {
+        RemoteLog::default()
+    } else {
+        (*latest).clone()
+    };
+    next.advance(0, start.max(next.start()));
+    loop {
+        let (before, began_ms, removable) =
+            (next.clone(), shard.world.wall_ms(), removable_below(log));
+        let offsets = next.next().max(start)..committed(partition);
+        if offsets.is_empty() {
+            break;
+        }
+        upload(shard, partition, limits, (offsets, began_ms), &mut next).await?;
+        let is_undisturbed = removable_below(log) == removable || is_recent(began_ms);
+        if !is_undisturbed || !can_extend(&before) {
+            return Err(TieringError::Overtaken);
+        }
+        if log.cleaned_offset().max(log.compaction_bounds().superseding).get() <= next.next() {
+            break;
+        }
+    }
+    let drops_segments = latest.tail().first().is_some_and(|it| !next.lists(&it.name));
+    state.is_swept.set(state.is_swept.get() && !drops_segments);
+    publish(shard, partition, state, Rc::new(next)).await
+}
+
+/// Uploads `offsets` and adds the segments to `snapshot`. `began_ms` is when their end was chosen.
+async fn upload(
+    shard: &Rc<Shard>,
+    partition: &Partition,
+    limits: &Limits,
+    (mut offsets, began_ms): (Range<i64>, i64),
+    snapshot: &mut RemoteLog,
+) -> Result<(), TieringError> {
+    while !offsets.is_empty() {
+        let (mut end, mut bytes) = (offsets.end, 0);
+        for local in partition.log.segments().iter().filter(|it| it.end > offsets.start) {
+            bytes += local.bytes;
+            if bytes >= SEGMENT_BYTES {
+                end = end.min(local.end);
+                break;
+            }
+        }
+        let (leader_epoch, nonce) = (partition.epoch(), shard.world.random());
+        let name = SegmentName { generation: 0, base: offsets.start, end, leader_epoch, nonce };
+        let _turn = limits.uploads.acquire(1).await;
+        let mut upload = Upload::new(shard, partition, NAMESPACE, name);
+        upload.put_data(limits, bytes).await?;
+        let is_added = snapshot.add(upload.put_index(began_ms).await?);
+        debug_assert!(is_added, "the segments of a snapshot follow each other");
+        offsets.start = end;
+    }
+    Ok(())
+}
+
+/// Makes `snapshot` the current one, and deletes the objects that it does not need.
+async fn publish(
+    shard: &Rc<Shard>,
+    partition: &Partition,
+    state: &SnapshotProgress,
+    snapshot: Rc<RemoteLog>,
+) -> Result<(), TieringError> {
+    let checkpoint = checkpoint::current(shard, partition.id, &snapshot)?;
+    checkpoint::publish(shard, partition, &state.checkpoints, NAMESPACE, &checkpoint).await?;
+    state.latest.replace(Some(Rc::clone(&snapshot)));
+    state.is_own.set(true);
+    if !ownership::may_delete(shard) {
+        return Ok(());
+    }
+    let mut keys = state.checkpoints.deletable();
+    if !state.is_swept.get() {
+        let note = |object: runtime::ObjectInfo| {
+            keys.extend(
+                ObjectKey::parse(&object.key)
+                    .filter(|it| !snapshot.lists(&it.segment))
+                    .map(|_| object.key),
+            );
+        };
+        shard.tiering.for_each(&NAMESPACE.segments_of(partition.id), note).await?;
+        // A later leader may be extending one of the earlier snapshots.
+        catch_up(shard).await?;
+        if partition.has_resigned() {
+            return Err(TieringError::NotLeader);
+        }
+    }
+    sweep::delete(shard, &keys).await?;
+    state.checkpoints.forget(&keys);
+    state.is_swept.set(true);
+    Ok(())
+}

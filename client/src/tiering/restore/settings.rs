@@ -1,0 +1,191 @@
+//! Restores the configs, quotas, ACLs and users of a lost cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use metadata::acl::Acl;
+use metadata::control::{
+    AlterConfigs, AlterQuotas, AlterScram, Command, ConfigOperation, ConfigTarget, Mode,
+    OperationKind,
+};
+use metadata::record::{Record, Resource};
+use metadata::remote::backup::decode_records;
+use metadata::scram::{ScramCredential, SecretBytes};
+
+use super::source::Source;
+use super::{Restore, RestoreError};
+
+/// How many ACLs, quotas or users are sent in one request.
+const ITEMS_PER_REQUEST: usize = 500;
+/// Kafka's number for the resource type of metrics subscriptions.
+const CLIENT_METRICS: i8 = 16;
+
+/// The settings of a backup, in the form in which they are sent.
+#[derive(Default)]
+pub(super) struct Settings {
+    configs: BTreeMap<Resource, Vec<ConfigOperation>>,
+    quotas: Vec<AlterQuotas>,
+    acls: Vec<Acl>,
+    credentials: Vec<(String, i8, ScramCredential)>,
+    left_out: Vec<String>,
+}
+
+impl Settings {
+    fn add(&mut self, record: Record) {
+        match record {
+            // The cordon was about the lost broker's disk.
+            Record::ConfigSet { key, .. } if key == "cordoned.log.dirs" => {}
+            Record::ConfigSet { resource, key, value } => {
+                let operation =
+                    ConfigOperation { key, kind: OperationKind::Set, value: Some(value) };
+                self.configs.entry(resource).or_default().push(operation);
+            }
+            Record::QuotaChanged { entity, key, value } => {
+                let names = entity
+                    .names()
+                    .map(|(kind, it)| (kind.to_owned(), it.name().map(str::to_owned)));
+                let changes = vec![(key.name().to_owned(), value)];
+                self.quotas.push(AlterQuotas { entity: names.collect(), changes });
+            }
+            Record::AclAdded(acl) => self.acls.push(acl),
+            Record::ScramSet { user, mechanism, credential } => {
+                self.credentials.push((user, mechanism.code(), credential));
+            }
+            _ => self
+                .left_out
+                .push("a setting of a kind that this release does not restore".to_owned()),
+        }
+    }
+}
+
+impl Restore<'_> {
+    /// Decrypts and decodes the settings. A restore of single topics has none.
+    pub(super) fn read_settings(&self, source: &Source) -> Result<Settings, RestoreError> {
+        let mut settings = Settings::default();
+        if !self.options.topics.is_empty() {
+            return Ok(settings);
+        }
+        let Some(newest) = &source.newest.settings else {
+            let why =
+                "users, ACLs, quotas and settings: the lost cluster was at an older format level";
+            return Ok(Settings { left_out: vec![why.to_owned()], ..settings });
+        };
+        let corrupt = |error| RestoreError::Options(format!("the backup cannot be used: {error}"));
+        let mut records = decode_records(&newest.records).map_err(corrupt)?;
+        let secrets = newest.secret_names.join(", ");
+        match &self.options.key {
+            _ if newest.encrypted.is_empty() && secrets.is_empty() => {}
+            _ if newest.encrypted.is_empty() => {
+                settings
+                    .left_out
+                    .push(format!("{secrets}: the lost cluster had no backup-key-file"));
+            }
+            None if secrets.is_empty() => {}
+            None => {
+                settings.left_out.push(format!("{secrets}: they are encrypted; pass --key-file"));
+            }
+            Some(key) => {
+                let plain = key.decrypt(&newest.encrypted, &newest.records).ok_or_else(|| {
+                    RestoreError::Options("the key is wrong, or the backup was changed".to_owned())
+                })?;
+                records.extend(decode_records(&plain).map_err(corrupt)?);
+            }
+        }
+        records.into_iter().for_each(|record| settings.add(record));
+        let shares =
+            source.backups.iter().flat_map(|it| &it.settings).flat_map(|it| &it.share_groups);
+        let shares = shares.collect::<BTreeSet<_>>().into_iter();
+        settings.left_out.extend(
+            shares.map(|it| format!("the state of share group {it}, which is not backed up")),
+        );
+        Ok(settings)
+    }
+
+    pub(super) async fn restore_settings(
+        &mut self,
+        settings: &Settings,
+    ) -> Result<(), RestoreError> {
+        self.report.left_out.extend(settings.left_out.iter().cloned());
+        let mode = if self.options.dry_run { Mode::Validate } else { Mode::Apply };
+        for (resource, operations) in &settings.configs {
+            let (target, what) = match resource {
+                Resource::BrokerDefault => {
+                    (ConfigTarget::Broker(String::new()), "the cluster".to_owned())
+                }
+                Resource::Broker(id) => {
+                    (ConfigTarget::Broker(id.to_string()), format!("broker {id}"))
+                }
+                Resource::Group(name) => {
+                    (ConfigTarget::Group(name.clone()), format!("group {name}"))
+                }
+                Resource::ClientMetrics(name) => (
+                    ConfigTarget::Other(CLIENT_METRICS, name.clone()),
+                    format!("metrics subscription {name}"),
+                ),
+                Resource::Topic(_) => continue,
+            };
+            let change = AlterConfigs { target, operations: operations.clone(), replace: false };
+            let outcome =
+                self.admin.send_restore_command(&Command::AlterConfigs(vec![change], mode)).await;
+            if self.succeeded(&format!("the settings of {what}"), outcome)? {
+                self.report.settings += operations.len();
+            }
+        }
+        // One request may name an entity only once.
+        let mut quotas: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for quota in &settings.quotas {
+            quotas.entry(&quota.entity).or_default().extend(quota.changes.iter().cloned());
+        }
+        let quotas = quotas
+            .into_iter()
+            .map(|(entity, changes)| AlterQuotas { entity: entity.clone(), changes });
+        for quotas in quotas.collect::<Vec<_>>().chunks(ITEMS_PER_REQUEST) {
+            let outcome =
+                self.admin.send_restore_command(&Command::AlterQuotas(quotas.to_vec(), mode)).await;
+            if self.succeeded("some quotas", outcome)? {
+                self.report.quotas += quotas.iter().map(|it| it.changes.len()).sum::<usize>();
+            }
+        }
+        self.restore_acls(&settings.acls).await
+    }
+
+    /// Fails instead of leaving ACLs out, because the topics would then be open to everyone.
+    async fn restore_acls(&mut self, acls: &[Acl]) -> Result<(), RestoreError> {
+        if acls.is_empty() {
+            return Ok(());
+        }
+        // Tests the permission, and whether the cluster has an authorizer, also in a dry run.
+        let probe = self.admin.list_acls(&metadata::acl::AclFilter::default()).await;
+        probe.map_err(|error| {
+            RestoreError::Options(format!(
+                "the lost cluster had ACLs, which cannot be restored: {error}. Enable authorization \
+                 and run the command as a super user, or restore single topics with --topic"
+            ))
+        })?;
+        for acls in acls.chunks(ITEMS_PER_REQUEST).filter(|_| !self.options.dry_run) {
+            self.admin.create_acls(acls).await?;
+        }
+        self.report.acls = acls.len();
+        Ok(())
+    }
+
+    pub(super) async fn restore_users(&mut self, settings: Settings) -> Result<(), RestoreError> {
+        let mut credentials = settings.credentials;
+        if credentials.is_empty() {
+            return Ok(());
+        }
+        let existing = self.admin.list_users().await?;
+        let users: BTreeSet<String> = credentials.iter().map(|it| it.0.clone()).collect();
+        let kept = users.iter().filter(|it| existing.contains_key(*it));
+        self.report.notes.extend(kept.map(|it| format!("user {it} exists and keeps its password")));
+        credentials.retain(|it| !existing.contains_key(&it.0));
+        self.report.users = users.len();
+        for upsertions in credentials.chunks(ITEMS_PER_REQUEST).filter(|_| !self.options.dry_run) {
+            // The broker chooses the decoy key.
+            let (deletions, decoy_key) = (Vec::new(), SecretBytes(Vec::new()));
+            let alter = AlterScram { deletions, upsertions: upsertions.to_vec(), decoy_key };
+            let outcome = self.admin.send_restore_command(&Command::AlterScram(alter)).await;
+            self.succeeded("some users", outcome)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,166 @@
+//! Creates the topics of a lost cluster, and adds to a recovered one what the object store shows to
+//! be missing (`docs/decisions/0040-bucket-recovery.md`).
+
+use metadata::config::TopicConfig;
+use metadata::image::ConfigMap;
+use metadata::record::{Record, Resource};
+use metadata::recovery::awaits_log_ends;
+use metadata::remote::objects::Namespace;
+use metadata::remote::{RemoteLog, RestoredPartition, RestoredTopic};
+use metadata::topic_name;
+use protocol::formats::{FORMATS, REMOTE_MANIFESTS};
+use protocol::{BrokerId, PartitionIndex, TopicId, TopicPartition};
+
+use super::recovery::epoch_after;
+use super::tiering::invalid;
+use super::{CommandError, Draft, PARTITIONS_PER_REQUEST};
+
+// The values of a restored topic come from the object store. These limits keep later arithmetic on
+// them from overflowing, which would stop a controller or a broker at every start.
+const RESTORED_EPOCH_MAX: i32 = 1 << 30;
+const RESTORED_OFFSET_MAX: i64 = 1 << 62;
+const RESTORED_SEGMENT_BYTES_MAX: u64 = 1 << 33;
+const RESTORED_PARTS_MAX: u32 = 1 << 10;
+
+impl Draft<'_> {
+    /// The settings are not checked against the cluster's defaults: the lost cluster ran with them.
+    pub(super) fn restore_tiered_topic(
+        &mut self,
+        topic: &RestoredTopic,
+        now_ms: i64,
+    ) -> Result<(), CommandError> {
+        let id = topic.id;
+        if id.is_zero() || topic_name::is_internal(&topic.name) || topic.partitions.is_empty() {
+            return Err(invalid("An internal, empty or unidentified topic cannot be restored."));
+        }
+        if self.image.topic_id(&topic.name) == Some(id) {
+            let assignments = self.assign_missing(topic)?;
+            self.restore_partitions(topic, assignments, now_ms);
+            return Ok(());
+        }
+        self.check_name(&topic.name)?;
+        if self.image.keeps_logs_of(id) || self.image.remote_logs_of(id).next().is_some() {
+            return Err(invalid(format!("The topic id {id} is in use or is being deleted.")));
+        }
+        let (configs, assignments) = (self.restored_configs(topic)?, self.assign_missing(topic)?);
+        self.add_record(Record::TopicCreated { topic: id, name: topic.name.clone() });
+        self.set_configs(id, configs);
+        self.restore_partitions(topic, assignments, now_ms);
+        Ok(())
+    }
+
+    pub(super) fn roll_forward(
+        &mut self,
+        topic: &RestoredTopic,
+        now_ms: i64,
+    ) -> Result<(), CommandError> {
+        if !self.image.topic(topic.id).is_some_and(|it| it.partitions.iter().any(awaits_log_ends)) {
+            return Ok(());
+        }
+        let (configs, assignments) = (self.restored_configs(topic)?, self.assign_missing(topic)?);
+        // The checkpoints show that the lost metadata had this level, so every node supports it.
+        self.set_feature(FORMATS, self.image.formats().max(REMOTE_MANIFESTS));
+        self.set_configs(topic.id, configs);
+        self.restore_partitions(topic, assignments, now_ms);
+        Ok(())
+    }
+
+    /// From which objects the partitions of a topic can be recovered, if from any.
+    pub(super) fn recovery_source(&self, id: TopicId) -> Option<Namespace> {
+        let topic = self.image.topic(id).filter(|it| !topic_name::is_internal(&it.name))?;
+        let config =
+            TopicConfig::resolve(&self.controller.layers(&self.image), Some(&topic.configs));
+        match config.tiering {
+            Some(_) => Some(Namespace::Tiered),
+            None => config.cleanup.compact.then_some(Namespace::Snapshots),
+        }
+    }
+
+    pub(super) fn partition_count_of(&self, id: TopicId) -> usize {
+        self.image.topic(id).map_or(0, |it| it.partitions.len())
+    }
+
+    fn restored_configs(&self, topic: &RestoredTopic) -> Result<ConfigMap, CommandError> {
+        let configs = topic.configs.iter().map(|(key, value)| (key.clone(), Some(value.clone())));
+        self.check_configs(&configs.collect::<Vec<_>>())
+    }
+
+    fn set_configs(&mut self, id: TopicId, configs: ConfigMap) {
+        for (key, value) in configs {
+            self.add_record(Record::ConfigSet { resource: Resource::Topic(id), key, value });
+        }
+    }
+
+    /// Validates the partitions that the topic lacks, and assigns as many as one request may add.
+    fn assign_missing(
+        &mut self,
+        topic: &RestoredTopic,
+    ) -> Result<Vec<Vec<BrokerId>>, CommandError> {
+        let missing = topic.partitions.get(self.partition_count_of(topic.id)..).unwrap_or_default();
+        if missing.is_empty() {
+            return Ok(Vec::new());
+        }
+        if !missing.iter().all(is_consistent) {
+            return Err(invalid("The remote segments overlap or are not in offset order."));
+        }
+        if !missing.iter().all(is_in_range) {
+            return Err(invalid("A leader epoch, an offset or a segment's size is out of range."));
+        }
+        let factor = usize::try_from(topic.replication_factor).ok().filter(|it| *it > 0);
+        let factor = factor.ok_or_else(|| invalid("The replication factor must be positive."))?;
+        self.check_cluster_partitions(missing.len())?;
+        self.assign_replicas(missing.len().min(PARTITIONS_PER_REQUEST), factor)
+    }
+
+    fn restore_partitions(
+        &mut self,
+        topic: &RestoredTopic,
+        replicas: Vec<Vec<BrokerId>>,
+        now_ms: i64,
+    ) {
+        let (first, source) = (self.partition_count_of(topic.id), self.recovery_source(topic.id));
+        let indexes = (0..=i32::MAX).filter_map(PartitionIndex::new);
+        let added = || indexes.clone().zip(&topic.partitions).skip(first);
+        // The remote logs come first, so that no leader starts at offset 0.
+        for (index, restored) in added().take(replicas.len()) {
+            let partition = TopicPartition { topic: topic.id, index };
+            if source == Some(Namespace::Tiered) {
+                let (generation, start) = (restored.generation, restored.start);
+                self.add_record(Record::RemoteLogAdvanced { partition, generation, start });
+                for &segment in &restored.segments {
+                    self.add_record(Record::RemoteSegmentAdded { partition, segment });
+                }
+            }
+            if source.is_some()
+                && restored.segments.is_empty()
+                && self.image.formats() >= REMOTE_MANIFESTS
+            {
+                self.add_record(Record::RecoveryPending { partition, source });
+            }
+        }
+        let created = self.records.len();
+        self.create_partitions(topic.id, first, replicas);
+        for (record, (_, restored)) in self.records[created..].iter_mut().zip(added()) {
+            if let Record::Partition(record) = record {
+                let used = restored.leader_epoch;
+                record.leader_epoch = epoch_after(used, now_ms).unwrap_or(used);
+            }
+        }
+    }
+}
+
+fn is_consistent(partition: &RestoredPartition) -> bool {
+    let mut log = RemoteLog::default();
+    log.advance(partition.generation, partition.start)
+        && partition.segments.iter().all(|segment| log.add(*segment))
+}
+
+fn is_in_range(partition: &RestoredPartition) -> bool {
+    partition.leader_epoch.get() <= RESTORED_EPOCH_MAX
+        && partition.start <= RESTORED_OFFSET_MAX
+        && partition.segments.iter().all(|segment| {
+            segment.name.end <= RESTORED_OFFSET_MAX
+                && segment.bytes <= RESTORED_SEGMENT_BYTES_MAX
+                && segment.parts <= RESTORED_PARTS_MAX
+        })
+}

@@ -1,0 +1,122 @@
+//! Checkpoints: objects that describe a partition well enough to recover it without the metadata
+//! (`docs/internals/format.md`, section 9).
+//!
+//! A checkpoint is never overwritten, because a delayed write could then replace a newer one. The
+//! last key in a partition's directory is the current checkpoint.
+
+use protocol::crc::crc32c;
+use protocol::{LeaderEpoch, TopicPartition};
+
+use super::RemoteLog;
+use super::objects::{Namespace, open, parse_partition, seal};
+use crate::fields::{DecodeError, Field, Fields};
+use crate::image::ConfigMap;
+use crate::recovery::generation;
+
+const CHECKPOINT_MAGIC: [u8; 8] = *b"CORELOGC";
+
+/// A topic's settings, as a restore needs them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TopicDescription {
+    /// The topic name.
+    pub name: String,
+    /// The number of partitions.
+    pub partitions: u32,
+    /// The number of replicas of the first partition.
+    pub replication_factor: i16,
+    /// The topic's config overrides, and the cleanup settings that it inherited from the broker.
+    pub configs: ConfigMap,
+}
+
+/// The contents of a checkpoint object.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Checkpoint {
+    /// The cluster that wrote the checkpoint.
+    pub cluster_id: String,
+    /// The version of the metadata that the checkpoint was taken from.
+    pub metadata_version: i64,
+    /// The partition.
+    pub partition: TopicPartition,
+    /// The partition's topic.
+    pub topic: TopicDescription,
+    /// The remote log, which may lack the newest segments; or the segments of a snapshot.
+    pub log: RemoteLog,
+}
+
+encoded! {
+    TopicDescription { name, partitions, replication_factor, configs }
+    Checkpoint { cluster_id, metadata_version, partition, topic, log }
+}
+
+impl Checkpoint {
+    /// A checksum that changes when a new checkpoint is needed. The tail of a remote log is not
+    /// included, because a listing finds its segments.
+    pub fn digest(&self, namespace: Namespace) -> u32 {
+        let mut out = Vec::new();
+        self.cluster_id.put(&mut out);
+        self.topic.put(&mut out);
+        (generation(self.metadata_version), self.log.generation, self.log.start).put(&mut out);
+        match namespace {
+            Namespace::Tiered => self.log.manifests.put(&mut out),
+            Namespace::Snapshots => self.log.tail.put(&mut out),
+        }
+        crc32c(&out)
+    }
+
+    /// Returns the object's bytes.
+    pub fn encode(&self) -> Vec<u8> {
+        seal(CHECKPOINT_MAGIC, 1, self)
+    }
+
+    /// Decodes the checkpoint that was read from `key`.
+    ///
+    /// # Errors
+    /// Fails if the object is corrupt, has a newer version, or belongs to another key.
+    pub fn decode(key: &CheckpointKey, bytes: &[u8]) -> Result<Self, DecodeError> {
+        let it: Self = open(CHECKPOINT_MAGIC, bytes)?;
+        let is_own = (it.partition, it.digest(key.namespace)) == (key.partition, key.digest);
+        if is_own { Ok(it) } else { Err(DecodeError::Invalid("checkpoint name")) }
+    }
+}
+
+/// The key of a checkpoint. A partition's keys sort from old to new.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CheckpointKey {
+    /// What the checkpoint describes.
+    pub namespace: Namespace,
+    /// The partition.
+    pub partition: TopicPartition,
+    /// The epoch of the leader that wrote the checkpoint.
+    pub leader_epoch: LeaderEpoch,
+    /// Counts that leader's checkpoints.
+    pub number: u64,
+    /// See [`Checkpoint::metadata_version`].
+    pub metadata_version: i64,
+    /// See [`Checkpoint::digest`].
+    pub digest: u32,
+}
+
+impl std::fmt::Display for CheckpointKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { namespace, partition, leader_epoch, number, metadata_version, digest } = self;
+        let (directory, epoch) = (namespace.checkpoints_of(*partition), leader_epoch.get());
+        write!(f, "{directory}/{epoch:010}-{number:010}-{metadata_version}-{digest:08x}")
+    }
+}
+
+impl CheckpointKey {
+    /// Parses a key. Returns `None` unless `Display` would write exactly this text.
+    pub fn parse(key: &str) -> Option<Self> {
+        let (namespace, partition, name) = parse_partition(key)?;
+        let mut fields = name.split('-');
+        let parsed = Self {
+            namespace,
+            partition,
+            leader_epoch: LeaderEpoch::new(fields.next()?.parse().ok()?)?,
+            number: fields.next()?.parse().ok()?,
+            metadata_version: fields.next()?.parse().ok()?,
+            digest: u32::from_str_radix(fields.next()?, 16).ok()?,
+        };
+        (parsed.to_string() == key).then_some(parsed)
+    }
+}
