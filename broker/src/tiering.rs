@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use metadata::control::{Command, CommandError};
-use protocol::{Offset, formats};
+use protocol::{Offset, TopicPartition, formats};
 use runtime::sync::Semaphore;
 use runtime::{ShardId, TaskClass};
 
@@ -38,6 +38,7 @@ mod sweep;
 mod upload;
 
 pub(crate) use checkpoint::await_checkpoint;
+use error::TieringError;
 use plan::Tiers;
 
 /// The interval between checks for segments to upload or delete.
@@ -92,6 +93,21 @@ fn has_manifests(shard: &Shard) -> bool {
 /// Waits until this shard's metadata has every change that was committed before the call.
 async fn catch_up(shard: &Rc<Shard>) -> Result<(), CommandError> {
     decide(shard, Command::Reassign(Vec::new())).await.map(drop)
+}
+
+/// Records the outcome of work on a partition, unless it failed for a reason that is not the
+/// partition's own.
+fn note<T>(
+    shard: &Shard,
+    id: TopicPartition,
+    activity: Activity,
+    outcome: &Result<T, TieringError>,
+) {
+    match outcome.as_ref().map_err(TieringError::of_partition) {
+        Ok(_) => shard.tiering.note(id, activity, None),
+        Err(None) => {}
+        Err(error) => shard.tiering.note(id, activity, error),
+    }
 }
 
 fn topic_state(shard: &Shard, partition: &Partition) -> TopicState {

@@ -40,6 +40,9 @@ pub enum ReadError {
 /// Read access to an object store. Every method fails if a request fails.
 #[expect(async_fn_in_trait, reason = "the futures stay on one thread")]
 pub trait ObjectReader {
+    /// The clock for the waits between retries.
+    fn world(&self) -> &World;
+
     /// See [`ObjectStore::get_range`].
     async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError>;
 
@@ -50,6 +53,22 @@ pub trait ObjectReader {
         after: Option<&str>,
     ) -> Result<Vec<ObjectInfo>, ObjectError>;
 
+    /// Repeats `request` a few times if it fails temporarily, so that one failure does not end a
+    /// task of thousands of requests. All of the following methods do that.
+    async fn retry<T>(
+        &self,
+        request: impl AsyncFn() -> Result<T, ObjectError>,
+    ) -> Result<T, ObjectError> {
+        for backoff_ms in [50, 200, 800] {
+            match request().await {
+                Err(ObjectError::Timeout | ObjectError::Retriable(_)) => {}
+                outcome => return outcome,
+            }
+            self.world().sleep(std::time::Duration::from_millis(backoff_ms)).await;
+        }
+        request().await
+    }
+
     /// Calls `visit` for each object below `directory`, in key order.
     async fn for_each(
         &self,
@@ -58,7 +77,7 @@ pub trait ObjectReader {
     ) -> Result<(), ObjectError> {
         let mut after = None;
         loop {
-            let page = self.list(directory, after.as_deref()).await?;
+            let page = self.retry(async || self.list(directory, after.as_deref()).await).await?;
             after = page.get(LIST_PAGE_OBJECTS - 1).map(|it| it.key.clone());
             page.into_iter().for_each(&mut visit);
             if after.is_none() {
@@ -77,7 +96,11 @@ pub trait ObjectReader {
         let mut reads = 0;
         loop {
             reads += 1;
-            match self.get(key, 0..bytes_max).await.map(|bytes| decode(&bytes)) {
+            match self
+                .retry(async || self.get(key, 0..bytes_max).await)
+                .await
+                .map(|bytes| decode(&bytes))
+            {
                 Ok(Ok(value)) => return Ok(value),
                 Ok(Err(_)) if reads < READS_MAX => {}
                 Ok(Err(error)) => return Err(ReadError::Corrupt(key.to_owned(), error)),
@@ -153,34 +176,22 @@ pub trait ObjectReader {
     }
 }
 
-/// An object store that retries failed requests a few times, for tools that run once.
+/// Reads an object store without any metering, for tools.
 #[derive(Clone, Copy)]
-pub struct Retrying<'a> {
+pub struct StoreReader<'a> {
     /// The clock and the executor.
     pub world: &'a World,
     /// The store.
     pub store: &'a ObjectStore,
 }
 
-impl Retrying<'_> {
-    async fn retry<T>(
-        &self,
-        request: impl AsyncFn() -> Result<T, ObjectError>,
-    ) -> Result<T, ObjectError> {
-        for backoff_ms in [100, 400, 1_600] {
-            match request().await {
-                Err(ObjectError::Timeout | ObjectError::Retriable(_)) => {}
-                outcome => return outcome,
-            }
-            self.world.sleep(std::time::Duration::from_millis(backoff_ms)).await;
-        }
-        request().await
+impl ObjectReader for StoreReader<'_> {
+    fn world(&self) -> &World {
+        self.world
     }
-}
 
-impl ObjectReader for Retrying<'_> {
     async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
-        self.retry(async || self.store.get_range(self.world, key, range.clone()).await).await
+        self.store.get_range(self.world, key, range).await
     }
 
     async fn list(
@@ -188,6 +199,6 @@ impl ObjectReader for Retrying<'_> {
         directory: &str,
         after: Option<&str>,
     ) -> Result<Vec<ObjectInfo>, ObjectError> {
-        self.retry(async || self.store.list(self.world, directory, after).await).await
+        self.store.list(self.world, directory, after).await
     }
 }

@@ -4,6 +4,7 @@
 //! The recovered coordinator is the only voter. The other configured coordinators are recorded as
 //! learners with unused disk IDs, so that each of them rejoins like a coordinator with a new disk.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -15,8 +16,9 @@ use protocol::{BrokerId, formats};
 use runtime::World;
 
 use crate::ballot::{CLUSTER_ID_BYTES_MAX, StoredBallot};
-use crate::config::{CoordinatorConfig, InitialState, StartError};
+use crate::config::{CoordinatorConfig, InitialState, Quorum, StartError};
 use crate::data_dir::{Directory, OpenedDirectory};
+use crate::known_quorum::KnownQuorum;
 use crate::members::{Member, Members};
 use crate::raft_log::Recovered;
 use crate::state::State;
@@ -96,6 +98,8 @@ pub async fn recover(
         let dir = config.dir.clone();
         return Err(StartError::WrongOwner { dir, found: stored.id, id: config.id }.into());
     }
+    let known = KnownQuorum::new(world, &config.dir).read().await;
+    let known = known.map_err(|error| StartError::Disk { dir: config.dir.clone(), error })?;
     let survivor = read(&mut directory, ballot, backup.as_ref().map(|(_, image)| image)).await?;
     let directory_version = survivor.as_ref().map(|it| it.image.version().get());
     let directory_version = directory_version.map_err(String::clone);
@@ -123,7 +127,7 @@ pub async fn recover(
     if let Some(unknown) = options.lost_brokers.iter().find(|it| image.broker(**it).is_none()) {
         return Err(unusable(format!("broker {unknown} is not registered")));
     }
-    if let Some(address) = find_controller(world, config, &cluster_id).await {
+    if let Some(address) = find_controller(world, config, &known, &cluster_id).await {
         return Err(unusable(format!(
             "the quorum works: the coordinator at {address} is the controller, and a recovery \
              would replace its metadata. To repair this coordinator, empty its directory and start \
@@ -150,10 +154,12 @@ pub async fn recover(
     Ok(RecoveryReport { cluster_id, image, is_from_backup, directory_version, previous_contents })
 }
 
-/// Returns the address of another coordinator of the new quorum that is the cluster's controller.
+/// Returns the address of another coordinator that is the cluster's controller. Tests those of the
+/// new quorum and of the `known` one.
 async fn find_controller(
     world: &World,
     config: &CoordinatorConfig,
+    known: &Quorum,
     cluster_id: &str,
 ) -> Option<String> {
     let peer = PeerConfig {
@@ -173,10 +179,12 @@ async fn find_controller(
             Err(_) => None,
         }
     };
+    let others = config.quorum.0.iter().chain(&known.0).filter(|(id, _)| **id != config.id);
+    let others: BTreeSet<&String> = others.map(|(_, address)| address).collect();
     let deadline = world.now() + ELECTION_TIMEOUT;
     loop {
         let mut responding = 0;
-        for (_, address) in config.quorum.0.iter().filter(|(id, _)| **id != config.id) {
+        for &address in &others {
             match probe(address).await {
                 Some(true) => return Some(address.clone()),
                 Some(false) => responding += 1,
@@ -184,7 +192,7 @@ async fn find_controller(
             }
         }
         // A majority may be in the middle of an election.
-        if responding <= config.quorum.0.len() / 2 || world.now() >= deadline {
+        if responding <= others.len().div_ceil(2) || world.now() >= deadline {
             return None;
         }
         world.sleep(PROBE_TIMEOUT / 10).await;

@@ -202,6 +202,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has read a damaged object."
           runbook_url: docs/user/runbooks/alerts.md#corelogtieringdamagedobject
+      - alert: CorelogObjectStoreBlocked
+        expr: max by (cluster, instance) (corelog_object_store_blocked) > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} neither uploads nor deletes objects."
+          runbook_url: docs/user/runbooks/alerts.md#corelogobjectstoreblocked
+      - alert: CorelogMetadataAlmostFull
+        expr: max by (cluster) (corelog_metadata_bytes / corelog_metadata_limit_bytes) > 0.8
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The metadata of {{ $labels.cluster }} exceeds 80% of its size limit."
+          runbook_url: docs/user/runbooks/alerts.md#corelogmetadataalmostfull
   - name: corelog-certificates-and-limits
     rules:
       - alert: CorelogCertificateExpiring

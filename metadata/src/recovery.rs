@@ -80,7 +80,7 @@ pub fn lacks_name(image: &Image, topic: TopicId, name: &str, deleted_ms: i64) ->
 
 /// The epoch in which a partition that was in `epoch` waits after a recovery. Skips a whole step
 /// even if `epoch` is just below a multiple.
-fn waiting_epoch(epoch: LeaderEpoch) -> Option<LeaderEpoch> {
+pub fn waiting_epoch(epoch: LeaderEpoch) -> Option<LeaderEpoch> {
     LeaderEpoch::new((epoch.get() / LEADER_EPOCH_STEP + 2).checked_mul(LEADER_EPOCH_STEP)?)
 }
 

@@ -339,6 +339,31 @@ tests:
               runbook_url: docs/user/runbooks/alerts.md#corelogtieringdamagedobject
   - interval: 1m
     input_series:
+      - {series: 'corelog_object_store_blocked{cluster="c",instance="b1",shard="0"}', values: 0x30 1x500}
+    alert_rule_test:
+      - {alertname: CorelogObjectStoreBlocked, eval_time: 30m}
+      - alertname: CorelogObjectStoreBlocked
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: "c", instance: "b1"}
+            exp_annotations:
+              summary: "b1 neither uploads nor deletes objects."
+              runbook_url: docs/user/runbooks/alerts.md#corelogobjectstoreblocked
+  - interval: 1m
+    input_series:
+      - {series: 'corelog_metadata_bytes{cluster="c",instance="c1"}', values: 70x30 90x500}
+      - {series: 'corelog_metadata_limit_bytes{cluster="c",instance="c1"}', values: 100x530}
+    alert_rule_test:
+      - {alertname: CorelogMetadataAlmostFull, eval_time: 30m}
+      - alertname: CorelogMetadataAlmostFull
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: "c"}
+            exp_annotations:
+              summary: "The metadata of c exceeds 80% of its size limit."
+              runbook_url: docs/user/runbooks/alerts.md#corelogmetadataalmostfull
+  - interval: 1m
+    input_series:
       - {series: 'corelog_certificate_expiry_timestamp_seconds{cluster="c",instance="b1",listener="tls"}', values: 9000000x30 900000x500}
     alert_rule_test:
       - {alertname: CorelogCertificateExpiring, eval_time: 30m}

@@ -5,19 +5,21 @@
 
 use std::time::Duration;
 
+use ::tests::seeded::SeededRng;
 use client::tiering::restore::{RestoreOptions, restore};
 use client::{Admin, ConfigChange, NewTopic};
 use metadata::backup::Backup;
 use runtime::sim::{ObjectFaults, Sim, SimObjects};
 use runtime::{ObjectStore, World};
-use tests::seeded::SeededRng;
 
 use crate::Totals;
 use crate::health::eventually;
 use crate::mix::pick;
 
 mod model;
-pub(crate) mod site;
+mod site;
+#[cfg(test)]
+mod tests;
 
 use model::Model;
 use site::{BROKERS, Site};
@@ -80,12 +82,11 @@ struct Schedule {
 }
 
 pub(crate) async fn simulate(sim: Sim, world: World) -> Totals {
-    let (mut seeded, objects) = (SeededRng::new(sim.seed()), SimObjects::default());
-    let site = Site::new(&sim, 0, &objects, seeded.bits());
-    site.start_all();
-    let (retired, backups, model) = (Vec::new(), Vec::new(), Model::default());
-    let mut this = Schedule { world, seeded, objects, site, sites: 1, retired, backups, model };
-    this.create_topics().await;
+    let mut this = Schedule::start(&sim, world, None).await;
+    if this.seeded.chance(50) {
+        this.configure().await;
+    }
+    this.backups.push(this.site.back_up().await);
     let mut totals = Totals::default();
     for _ in 0..8 + this.seeded.below(10) {
         let mut drawn = this.seeded.below(STEPS.iter().map(|it| it.1).sum());
@@ -114,6 +115,17 @@ fn changes(configs: &[(&str, &str)]) -> Vec<ConfigChange> {
 }
 
 impl Schedule {
+    /// Starts a cluster with untiered topics. `site_seed` replaces the random one of [`Site`].
+    async fn start(sim: &Sim, world: World, site_seed: Option<u64>) -> Self {
+        let (mut seeded, objects) = (SeededRng::new(sim.seed()), SimObjects::default());
+        let site = Site::new(sim, 0, &objects, site_seed.unwrap_or_else(|| seeded.bits()));
+        site.start_all();
+        let (retired, backups, model) = (Vec::new(), Vec::new(), Model::default());
+        let mut this = Self { world, seeded, objects, site, sites: 1, retired, backups, model };
+        this.create_topics().await;
+        this
+    }
+
     async fn create_topics(&mut self) {
         let admin = self.site.admin().await;
         let new = |name| {
@@ -132,11 +144,8 @@ impl Schedule {
             })
             .await;
         }
-        if self.seeded.chance(50) {
-            self.configure().await;
-        }
+        // The brokers write their first backups.
         self.world.sleep(Duration::from_secs(3)).await;
-        self.backups.push(self.site.back_up().await);
     }
 
     fn draw_store_faults(&mut self) {

@@ -246,6 +246,10 @@ impl Tiering {
 }
 
 impl ObjectReader for Tiering {
+    fn world(&self) -> &World {
+        &self.world
+    }
+
     async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
         let bytes = self.metered(self.store()?.get_range(&self.world, key, range).await)?;
         self.count(|it| it.downloaded_bytes += bytes.len() as u64);

@@ -13,7 +13,8 @@ use runtime::TaskClass;
 use super::error::TieringError;
 use super::plan::Tiers;
 use super::{
-    Limits, apply_retention, checkpoint, has_manifests, ownership, progress, sweep, topic_state,
+    Limits, apply_retention, checkpoint, has_manifests, note, ownership, progress, sweep,
+    topic_state,
 };
 use crate::partitions::partition::Partition;
 use crate::partitions::tiered;
@@ -44,8 +45,7 @@ pub(super) fn start_if_due(shard: &Rc<Shard>, partition: &Rc<Partition>, limits:
         let outcome = keep(&shard, &partition, &progress).await;
         drop(turn);
         if !partition.has_resigned() && !shard.is_stopping() {
-            let error = outcome.as_ref().err().and_then(TieringError::of_partition);
-            shard.tiering.note(partition.id, Activity::Housekeeping, error);
+            note(&shard, partition.id, Activity::Housekeeping, &outcome);
         }
         match outcome {
             Ok(()) => drop(progress.kept.replace(Some((remote, topic)))),

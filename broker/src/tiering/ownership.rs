@@ -186,11 +186,15 @@ async fn claim_first(
     newest: Option<StoreClaim>,
     listed_at: Nanos,
 ) -> Result<(), TieringError> {
-    let sequence = StoreClaim::first_sequence(generation(image.version().get()));
-    let mut claim = StoreClaim { sequence, nonce: 0, ..next_claim(shard, None) };
+    let generation = generation(image.version().get());
+    // The predecessor may have committed one more claim than it has published.
+    let sequence = newest.max(image.store_claim()).map_or(0, |it| it.sequence.saturating_add(2));
+    let is_published = newest.is_some_and(|it| it.is_first_of(generation));
+    let mut claim =
+        StoreClaim { sequence, nonce: generation.into(), generation, ..next_claim(shard, None) };
     match newest {
         None => check_unclaimed_store(shard).await?,
-        Some(own) if own.sequence == sequence => claim = own,
+        Some(own) if is_published => claim = StoreClaim { generation, ..own },
         Some(theirs) => {
             let watched = &shard.tiering.access.predecessor;
             let (since, changes) = match watched.get() {
@@ -205,7 +209,12 @@ async fn claim_first(
             }
         }
     }
-    if !claim.is_detached && newest != Some(claim) {
+    if !claim.is_detached && !is_published {
+        // With outdated metadata, this broker would take over from its own cluster.
+        catch_up(shard).await?;
+        if shard.view.image().store_claim() != image.store_claim() {
+            return Box::pin(survey(shard, shard.world.now())).await.map(drop);
+        }
         // Published first, so that every claim in the metadata implies one in the store.
         publish(shard, &claim).await?;
     }
@@ -224,6 +233,7 @@ fn next_claim(shard: &Shard, current: Option<StoreClaim>) -> StoreClaim {
         claimed_ms: shard.world.wall_ms().max(0),
         interval_ms: u32::try_from(claim_interval(shard).as_millis())
             .unwrap_or(CLAIM_INTERVAL_MS_MAX),
+        generation: current.map_or(0, |it| it.generation),
         is_detached: false,
     }
 }

@@ -20,7 +20,7 @@ use storage::{AppendContext, AppendError, AppendOrigin, Log, TransactionEnd};
 
 use super::error::TieringError;
 use super::housekeeping::write_manifest;
-use super::ownership;
+use super::{note, ownership};
 use crate::partitions::partition::Partition;
 use crate::partitions::tiered::{self, load};
 use crate::shard::Shard;
@@ -71,8 +71,7 @@ pub(super) async fn run(shard: Rc<Shard>) {
                 let turn = shared.1.acquire(1).await;
                 let outcome = recover(&shard, id).await;
                 drop(turn);
-                let error = outcome.as_ref().err().and_then(TieringError::of_partition);
-                shard.tiering.note(id, Activity::Recovery, error);
+                note(&shard, id, Activity::Recovery, &outcome);
                 if outcome.is_err() {
                     shard.world.sleep(RETRY_BACKOFF).await;
                 }
@@ -268,8 +267,10 @@ impl Loading<'_> {
                 let wanted = &blocks[..load::adjacent(blocks, load::REQUEST_BYTES_MAX)];
                 let (object, position) =
                     (key.data(first.part).to_string(), u64::from(first.position));
-                let bytes =
-                    shard.tiering.get(&object, position..position + load::size(wanted)).await?;
+                let get = async || {
+                    shard.tiering.get(&object, position..position + load::size(wanted)).await
+                };
+                let bytes = shard.tiering.retry(get).await?;
                 let (loaded, intact) = load::verify(&shard.world, bytes, wanted).await;
                 if intact == 0 {
                     shard.tiering.count(|it| it.damaged_objects += 1);

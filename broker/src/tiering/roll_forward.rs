@@ -1,5 +1,6 @@
 //! After a quorum recovery, gives topics back what they need to keep their uploaded records:
-//! tiering, longer retention and added partitions. The checkpoints show what the metadata has lost.
+//! tiering, longer retention, added partitions and higher leader epochs. The checkpoints show what
+//! the metadata has lost.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -71,8 +72,12 @@ async fn roll_forward(shard: &Rc<Shard>) -> Result<(), TieringError> {
         let config = settings::topic_config(shard, &image, topic);
         let configs = lost_configs(&config, known_generation(&image, &key), &checkpoint);
         let count = (checkpoint.topic.partitions as usize).min(PARTITIONS_MAX);
-        let is_current =
-            configs.is_empty() && count <= topic.partitions.len() && has_manifests(shard);
+        let is_behind =
+            |it: &metadata::Partition| awaits_log_ends(it) && it.leader_epoch < leader_epoch;
+        let is_current = configs.is_empty()
+            && count <= topic.partitions.len()
+            && !topic.partitions.iter().any(is_behind)
+            && has_manifests(shard);
         if is_current || checkpoint.cluster_id != shard.node.cluster_id {
             continue;
         }

@@ -18,7 +18,7 @@ use storage::Log;
 use super::error::TieringError;
 use super::upload::Upload;
 use super::{
-    Limits, catch_up, checkpoint, has_manifests, ownership, progress, sweep, task_interval,
+    Limits, catch_up, checkpoint, has_manifests, note, ownership, progress, sweep, task_interval,
     topic_state,
 };
 use crate::partitions::partition::Partition;
@@ -114,11 +114,7 @@ pub(super) fn start_if_due(
         state.topic.replace(outcome.is_ok().then_some(topic));
         state.is_swept.set(state.is_swept.get() && outcome.is_ok());
         if !partition.has_resigned() && !shard.is_stopping() {
-            shard.tiering.note(
-                partition.id,
-                Activity::Snapshot,
-                outcome.err().and_then(|it| it.of_partition()),
-            );
+            note(&shard, partition.id, Activity::Snapshot, &outcome);
         }
         state.is_running.set(false);
     });

@@ -17,7 +17,7 @@ use storage::ReadLimit;
 
 use super::error::TieringError;
 use super::plan::Tiers;
-use super::{Limits, apply_retention, checkpoint, ownership, progress, sweep};
+use super::{Limits, apply_retention, checkpoint, note, ownership, progress, sweep};
 use crate::partitions::partition::Partition;
 use crate::partitions::tiered::{self, load::batches};
 use crate::shard::Shard;
@@ -45,11 +45,7 @@ pub(super) async fn run(shard: Rc<Shard>, partition: Rc<Partition>, limits: Rc<L
         if partition.has_resigned() || shard.is_stopping() {
             break;
         }
-        shard.tiering.note(
-            partition.id,
-            Activity::Upload,
-            outcome.as_ref().err().and_then(TieringError::of_partition),
-        );
+        note(&shard, partition.id, Activity::Upload, &outcome);
         match outcome {
             Ok(false) | Err(TieringError::Access(_)) => break,
             Ok(true) => {

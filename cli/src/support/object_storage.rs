@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use runtime::{LIST_PAGE_OBJECTS, ObjectError, ObjectInfo, ObjectStore, World};
+use client::tiering::{ObjectReader, StoreReader};
+use runtime::{ObjectError, ObjectInfo, ObjectStore, World};
 use security::backup_key::BackupKey;
 use security::secret::Secret;
 
@@ -70,14 +71,7 @@ pub(crate) async fn list_all(
     store: &ObjectStore,
     directory: &str,
 ) -> Result<Vec<ObjectInfo>, CliError> {
-    let mut all: Vec<ObjectInfo> = Vec::new();
-    loop {
-        let page = store.list(world, directory, all.last().map(|it| it.key.as_str())).await;
-        let page = page.map_err(|error| failed(store, &error))?;
-        let is_last = page.len() < LIST_PAGE_OBJECTS;
-        all.extend(page);
-        if is_last {
-            return Ok(all);
-        }
-    }
+    let mut all = Vec::new();
+    let listed = StoreReader { world, store }.for_each(directory, |it| all.push(it)).await;
+    listed.map(|()| all).map_err(|error| failed(store, &error))
 }

@@ -16,7 +16,7 @@ use protocol::{PartitionIndex, TopicId, TopicPartition, formats};
 use runtime::{ObjectError, ObjectStore};
 use security::backup_key::BackupKey;
 
-use super::{ReadError, Retrying};
+use super::{ReadError, StoreReader};
 use crate::{Admin, ClientError, Cluster, GroupOffset};
 
 mod settings;
@@ -125,7 +125,7 @@ impl From<ObjectError> for RestoreError {
 /// The state of one restore.
 struct Restore<'a> {
     admin: Admin,
-    store: Retrying<'a>,
+    store: StoreReader<'a>,
     options: &'a RestoreOptions,
     on_event: &'a dyn Fn(RestoreEvent),
     report: RestoreReport,
@@ -141,7 +141,7 @@ pub async fn restore(
     options: &RestoreOptions,
     on_event: &dyn Fn(RestoreEvent),
 ) -> Result<RestoreReport, RestoreError> {
-    let (admin, store) = (Admin::new(cluster), Retrying { world: cluster.world(), store });
+    let (admin, store) = (Admin::new(cluster), StoreReader { world: cluster.world(), store });
     let mut this = Restore { admin, store, options, on_event, report: RestoreReport::default() };
     let own_id = this.admin.describe_cluster().await?.cluster_id.unwrap_or_default();
     if this.admin.formats().await?.is_none_or(|it| it.level < formats::REMOTE_MANIFESTS) {

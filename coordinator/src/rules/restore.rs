@@ -3,8 +3,8 @@
 
 use metadata::config::TopicConfig;
 use metadata::image::ConfigMap;
-use metadata::record::{Record, Resource};
-use metadata::recovery::awaits_log_ends;
+use metadata::record::{PartitionRecord, Record, Resource};
+use metadata::recovery::{awaits_log_ends, waiting_epoch};
 use metadata::remote::objects::Namespace;
 use metadata::remote::{RemoteLog, RestoredPartition, RestoredTopic};
 use metadata::topic_name;
@@ -61,8 +61,26 @@ impl Draft<'_> {
         // The checkpoints show that the lost metadata had this level, so every node supports it.
         self.set_feature(FORMATS, self.image.formats().max(REMOTE_MANIFESTS));
         self.set_configs(topic.id, configs);
+        self.raise_waiting_epochs(topic);
         self.restore_partitions(topic, assignments, now_ms);
         Ok(())
+    }
+
+    /// The store orders a partition's objects by leader epoch. If the replicas are empty, nothing
+    /// else shows the epochs that an earlier recovery from a newer backup has used.
+    fn raise_waiting_epochs(&mut self, topic: &RestoredTopic) {
+        let existing = self.image.topic(topic.id).into_iter().flat_map(|it| it.indexed());
+        let raised = existing.zip(&topic.partitions).filter_map(|((index, partition), stored)| {
+            let is_behind =
+                awaits_log_ends(partition) && stored.leader_epoch > partition.leader_epoch;
+            Some(Record::Partition(PartitionRecord {
+                leader_epoch: waiting_epoch(stored.leader_epoch)
+                    .filter(|_| is_behind && is_in_range(stored))?,
+                partition_epoch: partition.partition_epoch.checked_add(1)?,
+                ..partition.to_record(topic.id, index)
+            }))
+        });
+        raised.collect::<Vec<_>>().into_iter().for_each(|record| self.add_record(record));
     }
 
     /// From which objects the partitions of a topic can be recovered, if from any.

@@ -14,21 +14,24 @@ pub const CLAIM_INTERVAL_MS_MAX: u32 = 300_000;
 /// One of the claims that a cluster makes on its object store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StoreClaim {
-    /// The recovery generation in the upper 32 bits, and a counter in the others.
+    /// Increases with each claim.
     pub sequence: u64,
-    /// A random number; 0 in the first claim of a generation, which any broker may make.
+    /// A random number. In the first claim of a recovery generation, which any broker may make, it
+    /// is that generation.
     pub nonce: u64,
     /// When the claim was made, in Unix milliseconds.
     pub claimed_ms: i64,
     /// The time until the next claim is due, in milliseconds.
     pub interval_ms: u32,
+    /// The recovery generation of the metadata that the claim was made in. It is not published.
+    pub generation: u32,
     /// The cluster was recovered from the metadata of a cluster that still ran, and never changes
     /// the store. Such a claim is not published.
     pub is_detached: bool,
 }
 
 encoded! {
-    StoreClaim { sequence, nonce, claimed_ms, interval_ms, is_detached }
+    StoreClaim { sequence, nonce, claimed_ms, interval_ms, generation, is_detached }
 }
 
 /// The directory of a cluster's published claims.
@@ -37,9 +40,9 @@ pub fn claims_directory(cluster_id: &str) -> String {
 }
 
 impl StoreClaim {
-    /// The sequence number of the first claim in a recovery generation.
-    pub fn first_sequence(generation: u32) -> u64 {
-        u64::from(generation) << 32
+    /// Whether this is the first claim of a recovery generation.
+    pub fn is_first_of(&self, generation: u32) -> bool {
+        self.nonce == u64::from(generation)
     }
 
     /// The key under which the claim is published.
@@ -57,6 +60,7 @@ impl StoreClaim {
             nonce: u64::from_str_radix(fields.next()?, 16).ok()?,
             claimed_ms: fields.next()?.parse().ok()?,
             interval_ms: fields.next()?.parse().ok().filter(|it| *it <= CLAIM_INTERVAL_MS_MAX)?,
+            generation: 0,
             is_detached: false,
         })
     }
@@ -81,7 +85,7 @@ pub enum Ownership {
     /// See [`StoreClaim::is_detached`].
     Detached,
     /// The cluster has made no claim in its recovery generation. The value is the newest published
-    /// claim, which is from an earlier generation or is the first of this one.
+    /// claim: the first of this generation, or one of the cluster that it was recovered from.
     Unclaimed(Option<StoreClaim>),
 }
 
@@ -92,9 +96,10 @@ pub fn ownership(
     generation: u32,
     published: &[StoreClaim],
 ) -> Ownership {
-    let (first, newest) = (StoreClaim::first_sequence(generation), published.iter().max());
-    let Some(claim) = claim.filter(|it| it.sequence >= first) else {
-        let is_foreign = newest.is_some_and(|it| it.sequence > first);
+    let newest = published.iter().max();
+    let Some(claim) = claim.filter(|it| it.generation == generation) else {
+        // Only a recovery takes over from another cluster.
+        let is_foreign = generation == 0 && newest.is_some_and(|it| !it.is_first_of(0));
         return if is_foreign { Ownership::Foreign } else { Ownership::Unclaimed(newest.copied()) };
     };
     match newest {
@@ -102,7 +107,7 @@ pub fn ownership(
         Some(it) if (it.sequence, it.nonce) == (claim.sequence, claim.nonce) => Ownership::Owned,
         // Of two claims with the same sequence number, the one with the higher nonce wins.
         Some(it) if it.sequence >= claim.sequence => Ownership::Foreign,
-        Some(it) if it.sequence + 1 == claim.sequence => Ownership::Unpublished,
+        Some(it) if it.sequence == claim.sequence - 1 => Ownership::Unpublished,
         Some(_) | None => Ownership::Missing,
     }
 }

@@ -192,6 +192,7 @@ fn only_the_cluster_with_the_newest_claim_owns_the_store() {
         nonce,
         claimed_ms: 5,
         interval_ms: 30_000,
+        generation: 0,
         is_detached: false,
     };
     assert_eq!(StoreClaim::parse(&claim(7, 8).key("a-b")), Some(claim(7, 8)));
@@ -206,9 +207,9 @@ fn only_the_cluster_with_the_newest_claim_owns_the_store() {
         (own(&both), ownership(Some(both[0]), 0, &both)),
         (Ownership::Owned, Ownership::Foreign)
     );
-    let recovered = claim(StoreClaim::first_sequence(3), 0);
+    let recovered = StoreClaim { generation: 3, ..claim(7, 3) };
     assert_eq!(ownership(Some(claim(2, 1)), 3, &both), Ownership::Unclaimed(Some(both[1])));
-    assert_eq!([own(&[recovered]), ownership(None, 2, &[recovered])], [Ownership::Foreign; 2]);
+    assert_eq!([own(&[recovered]), ownership(None, 0, &both)], [Ownership::Foreign; 2]);
     assert_eq!(
         ownership(Some(StoreClaim { is_detached: true, ..recovered }), 3, &[]),
         Ownership::Detached
@@ -233,6 +234,7 @@ fn records_round_trip() {
             nonce: 2,
             claimed_ms: 3,
             interval_ms: 4,
+            generation: 0,
             is_detached: true,
         }),
     ] {
@@ -289,4 +291,22 @@ fn a_later_leaders_segments_replace_those_that_were_never_committed() {
         by(2, 20, 25),
     ]);
     assert_eq!(chosen, [by(0, 0, 10), by(1, 10, 20), by(2, 20, 25)]);
+}
+
+#[test]
+fn ten_million_segments_in_ten_thousand_partitions_fit_into_32_mib() {
+    // After 1,023 segments, both the number of manifests and the tail are at their maximum.
+    let mut stored = Stored::default();
+    for base in 0..1_023 {
+        assert!(stored.log.add(segment(base, base + 1, 0)));
+        assert!(stored.next_manifest().is_none_or(|it| stored.log.add_manifest(it)));
+    }
+    assert_eq!(stored.log.entries_from(0).count(), 14);
+    let mut image = crate::Image::new();
+    for index in (0..10_000).filter_map(PartitionIndex::new) {
+        let records = stored.log.records(TopicPartition { index, ..partition() }, -1);
+        records.for_each(|record| image.apply(&record).unwrap());
+    }
+    let bytes: usize = crate::snapshot::write(&image, 0).unwrap().iter().map(Vec::len).sum();
+    assert!(bytes < 20 << 20, "{bytes} bytes");
 }

@@ -122,6 +122,11 @@ impl Site {
         }
     }
 
+    #[cfg(test)]
+    pub(crate) fn isolate_coordinator(&self, is_isolated: bool) {
+        self.sim.isolate(self.machine(0), is_isolated);
+    }
+
     fn running_broker(&self) -> u8 {
         BROKERS[usize::from(self.failed() == Some(BROKERS[0]))]
     }

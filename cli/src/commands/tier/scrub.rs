@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use client::tiering::{ObjectReader, ReadError, Retrying};
+use client::tiering::{ObjectReader, ReadError, StoreReader};
 use client::{Admin, Cluster};
 use inspect::tiering::{RemoteLogsQuery, StoreProblem, TieringQuery};
 use metadata::Record;
@@ -64,7 +64,7 @@ async fn remote_logs(admin: &Admin) -> Result<RemoteLogs, CliError> {
 }
 
 /// Fails unless the cluster's metadata is the authority on the store.
-async fn check_ownership(admin: &Admin, store: Retrying<'_>) -> Result<(), CliError> {
+async fn check_ownership(admin: &Admin, store: StoreReader<'_>) -> Result<(), CliError> {
     let own_id = admin.describe_cluster().await?.cluster_id.unwrap_or_default();
     if let Some(marker) =
         list_all(store.world, store.store, &replaced_directory(&own_id)).await?.pop()
@@ -92,7 +92,7 @@ async fn check_ownership(admin: &Admin, store: Retrying<'_>) -> Result<(), CliEr
 
 /// The findings so far.
 struct Scrub<'a> {
-    store: Retrying<'a>,
+    store: StoreReader<'a>,
     json: bool,
     out: &'a mut dyn Write,
     segments: u64,
@@ -168,7 +168,7 @@ pub(super) async fn run(
     args: &ScrubArgs,
     out: &mut dyn Write,
 ) -> Result<ExitCode, CliError> {
-    let (admin, reader) = (Admin::new(cluster), Retrying { world: cluster.world(), store });
+    let (admin, reader) = (Admin::new(cluster), StoreReader { world: cluster.world(), store });
     check_ownership(&admin, reader).await?;
     let before = remote_logs(&admin).await?;
     let names: BTreeMap<TopicId, String> =
