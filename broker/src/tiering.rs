@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! upload:     data objects ─▶ index object ─▶ commit in the metadata ─▶ trim the local log
-//! manifest:   manifest object ─▶ commit in the metadata ─▶ checkpoint ─▶ delete the old manifests
+//! manifest:   manifest object ─▶ commit in the metadata ─▶ checkpoint ─▶ delete older manifests
 //! retention:  commit the new start in the metadata ─▶ checkpoint ─▶ delete the objects
 //! ```
 //! Only leaders do this work. A follower trims its log to its leader's local start.
@@ -48,7 +48,7 @@ const CONCURRENT_UPLOADS: u64 = 4;
 /// The memory for uploads, in bytes, which the shards share equally.
 const UPLOAD_MEMORY_BYTES: u64 = 64 << 20;
 
-/// For how many partitions one shard writes manifests and checkpoints, or deletes objects, at a time.
+/// For how many partitions at a time one shard writes manifests, deletes objects or commits starts.
 const CONCURRENT_HOUSEKEEPING: u64 = 16;
 
 /// What the tasks of one shard share.
@@ -57,7 +57,10 @@ struct Limits {
     /// In bytes.
     upload_memory: Semaphore,
     housekeeping: Semaphore,
+    retention: Semaphore,
     snapshots: Semaphore,
+    /// Separate, so that long copies do not delay the snapshots of small partitions.
+    large_snapshots: Semaphore,
 }
 
 /// Starts a shard's tasks.
@@ -127,7 +130,9 @@ async fn run(shard: Rc<Shard>) {
         uploads: Semaphore::new(CONCURRENT_UPLOADS),
         upload_memory: Semaphore::new(memory),
         housekeeping: Semaphore::new(CONCURRENT_HOUSEKEEPING),
-        snapshots: Semaphore::new(CONCURRENT_UPLOADS - 1),
+        retention: Semaphore::new(CONCURRENT_HOUSEKEEPING),
+        snapshots: Semaphore::new(CONCURRENT_UPLOADS),
+        large_snapshots: Semaphore::new(CONCURRENT_UPLOADS / 2),
     });
     let interval = CHECK_INTERVAL.min(task_interval(&shard));
     while !shard.is_stopping() {
@@ -148,7 +153,18 @@ async fn run(shard: Rc<Shard>) {
                     let uploads = upload::run(shard.clone(), partition.clone(), limits.clone());
                     shard.world.spawn(TaskClass::Background, uploads);
                 }
-                apply_retention(&shard, &partition).await;
+                if tiers.expired_until().is_none() {
+                    apply_retention(&shard, &partition).await;
+                } else if !progress.is_expiring.replace(true) {
+                    // The other partitions do not wait for the controller.
+                    let (shard, partition, limits) =
+                        (shard.clone(), partition.clone(), limits.clone());
+                    shard.world.clone().spawn(TaskClass::Background, async move {
+                        let _turn = limits.retention.acquire(1).await;
+                        apply_retention(&shard, &partition).await;
+                        progress.is_expiring.set(false);
+                    });
+                }
             } else if let Some(schedule) = snapshots.filter(|_| is_usable) {
                 snapshot::start_if_due(&shard, &partition, schedule, &limits);
             }

@@ -78,7 +78,8 @@ struct Survivor {
 ///
 /// # Errors
 /// Fails if the coordinator is running, neither the directory nor the backup has usable metadata,
-/// the two belong to different clusters, the other coordinators have a controller, or the directory cannot be written.
+/// the two belong to different clusters, the other coordinators have a controller, or the directory
+/// cannot be written.
 pub async fn recover(
     world: &World,
     config: &CoordinatorConfig,

@@ -36,6 +36,12 @@ pub struct TieringReport {
     /// The compacted partitions whose latest snapshot failed.
     #[serde(default)]
     pub failed_snapshots: Vec<PartitionError>,
+    /// The compacted partitions that the broker leads, unless only problems were requested.
+    #[serde(default)]
+    pub compacted: Vec<CompactedPartition>,
+    /// Whether the broker has written its backup since it started.
+    #[serde(default)]
+    pub has_backup: bool,
     /// Why the broker's latest backup failed, or why it cannot read the store after a recovery.
     #[serde(default)]
     pub backup_error: Option<String>,
@@ -90,6 +96,19 @@ pub struct PartitionError {
     pub error: Option<String>,
 }
 
+/// One partition of a compacted topic, as its leader reports it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CompactedPartition {
+    /// The topic name.
+    pub topic: String,
+    /// The partition index.
+    pub partition: i32,
+    /// The offset after the last record in the leader's log.
+    pub log_end_offset: i64,
+    /// The offset after the last record of its snapshot; `None` if the leader knows of none.
+    pub snapshot_end_offset: Option<i64>,
+}
+
 /// Offsets of a partition that are in neither tier. Consumers skip them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissingOffsets {
@@ -131,7 +150,7 @@ pub struct TieredPartition {
     pub missing_offsets: Option<MissingOffsets>,
 }
 
-/// Requests a [`RemoteLogsReport`]. Needs `DESCRIBE` on the cluster.
+/// Requests a [`RemoteLogsReport`]. Needs `DESCRIBE` on the cluster and on each reported topic.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct RemoteLogsQuery {
     /// The `next` of the previous page; `None` for the first page.

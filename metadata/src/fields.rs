@@ -44,7 +44,7 @@ pub enum DecodeError {
 }
 
 /// The maximum number of items in a list. A decoded item can be many times its encoded size.
-const ITEMS_MAX: usize = 1 << 20;
+pub(crate) const ITEMS_MAX: usize = 1 << 20;
 
 /// A cursor over the undecoded input.
 pub(super) struct Fields<'a> {

@@ -354,6 +354,9 @@ impl RemoteLog {
     }
 }
 
+/// The highest offset that is accepted from an object store, so that later sums cannot overflow.
+pub const OFFSET_MAX: i64 = 1 << 62;
+
 /// Those of `segments`, which are in offset order, that end after `offset`.
 pub fn segments_from(segments: &[RemoteSegment], offset: i64) -> &[RemoteSegment] {
     &segments[segments.partition_point(|it| it.name.end <= offset)..]
@@ -373,6 +376,7 @@ impl Field for RemoteLog {
         let is_valid = manifests.into_iter().all(|it| log.add_manifest(it))
             && tail.into_iter().all(|it| log.add(it))
             && start >= 0
+            && log.next() <= OFFSET_MAX
             && log.start == start;
         if is_valid { Ok(log) } else { Err(DecodeError::Invalid(name)) }
     }

@@ -61,7 +61,8 @@ pub struct ObjectInfo {
     pub bytes: u64,
 }
 
-/// The pending result of a request. Dropping it ends the transfer, but a write may still take effect.
+/// The pending result of a request. Dropping it ends the transfer, but a write may still take
+/// effect.
 pub type ObjectFuture<T> = Pin<Box<dyn Future<Output = Result<T, ObjectError>> + Send>>;
 
 /// A real object store. No method may block: the work runs on threads of the backend. The methods

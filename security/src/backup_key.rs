@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn only_the_same_key_and_unchanged_bytes_decrypt() {
-        let key = |letter: &str| BackupKey::new(Secret::new(letter.repeat(32))).unwrap();
+        let key = |character: &str| BackupKey::new(Secret::new(character.repeat(32))).unwrap();
         let encrypted = key("a").encrypt([7; 32], b"credential".to_vec(), b"acls").unwrap();
         assert!(!encrypted.windows(10).any(|it| it == b"credential"));
         assert_eq!(key("a").decrypt(&encrypted, b"acls").unwrap(), b"credential");

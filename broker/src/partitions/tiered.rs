@@ -178,7 +178,8 @@ pub(crate) async fn until_loaded(shard: &Shard, id: TopicPartition, offset: i64)
 }
 
 /// Finds the first segment that has offsets from `from` on that are only in the remote tier, and
-/// that `is_wanted` accepts. Each attempt uses the current metadata, because manifests are replaced.
+/// that `is_wanted` accepts. Each attempt uses the current metadata, because manifests are
+/// replaced.
 async fn find_remote_only(
     shard: &Shard,
     log: &Log,

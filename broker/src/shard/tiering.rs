@@ -131,6 +131,8 @@ pub(crate) struct Tiering {
     pub(crate) searches: RefCell<BTreeMap<TopicPartition, bool>>,
     /// On shard 0: whether the topics have regained the settings that a quorum recovery lost.
     pub(crate) is_rolled_forward: Cell<bool>,
+    /// On shard 0: whether a backup has been written since the start.
+    pub(crate) has_backup: Cell<bool>,
     /// On shard 0: why the latest backup or the roll forward failed.
     pub(crate) backup_error: RefCell<Option<String>>,
     /// By partition and leader epoch.
@@ -154,6 +156,7 @@ impl Tiering {
             access_lock: Semaphore::new(1),
             compared: RefCell::default(),
             searches: RefCell::default(),
+            has_backup: Cell::new(false),
             backup_error: RefCell::default(),
             cache: RemoteCache::new(cache_bytes),
             upload_limit: RateLimit::default(),
@@ -220,12 +223,13 @@ impl Tiering {
         outcome
     }
 
-    /// See [`ObjectStore::put`].
+    /// See [`ObjectStore::put`]. A temporary failure is retried, so that it does not repeat the
+    /// upload of a whole segment.
     pub(crate) async fn put(&self, key: &str, pieces: Vec<Bytes>) -> Result<(), ObjectError> {
         self.upload_limit
             .wait(&self.world, pieces.iter().map(|piece| piece.len() as u64).sum())
             .await;
-        self.put_now(key, pieces).await
+        self.retry(async || self.put_now(key, pieces.clone()).await).await
     }
 
     /// Like [`Self::put`], for a small object that must not wait for the rate limit.

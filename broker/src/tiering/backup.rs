@@ -1,17 +1,19 @@
 //! Writes this broker's backup object: what `corelog tier restore` needs besides the segments.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::time::Duration;
 
+use client::tiering::{ObjectReader, ReadError};
 use metadata::config::{ConfigKey, broker_key};
 use metadata::record::{Record, Resource};
 use metadata::remote::backup::{
-    BACKUP_BYTES_MAX, Backup, PartitionBackup, SettingsBackup, TopicBackup, backup_key,
-    encode_records,
+    BACKUP_BYTES_MAX, BACKUP_GROUPS_MAX, Backup, GroupBackup, PartitionBackup, SettingsBackup,
+    TopicBackup, backup_key, encode_records,
 };
 use metadata::{Image, Topic, topic_name};
-use protocol::TopicPartition;
 use protocol::crc::crc32c;
+use protocol::{ErrorCode, TopicPartition};
 use runtime::{Nanos, ShardId};
 
 use super::error::TieringError;
@@ -28,19 +30,28 @@ struct Writer {
     written: Option<(u32, Nanos)>,
     /// The settings of the last backup, and the image that they are from.
     settings: Option<(Image, SettingsBackup)>,
+    /// The groups of the last backup, and when this broker last coordinated each; `None` until the
+    /// backup from before the start has been read.
+    groups: Option<BTreeMap<String, (GroupBackup, Nanos)>>,
 }
 
-/// Looks for changes once in each task interval, and as soon as another topic has begun uploading.
+/// Looks for changes once in each task interval, and as soon as a topic has begun uploading or has
+/// been deleted.
 pub(super) async fn run(shard: Rc<Shard>) {
     let interval = task_interval(&shard);
-    let (mut last, mut writer) = (None, Writer::default());
+    let (mut last, mut writer, mut existing) = (None, Writer::default(), Vec::new());
+    let (mut was_loading, started_at) = (false, shard.world.now());
     while !shard.is_stopping() {
         shard.world.sleep(CHECK_INTERVAL.min(interval)).await;
         let (image, now) = (shard.view.image(), shard.world.now());
         let mut topics: Vec<_> = image.remote_logs().map(|(id, _)| id.topic).collect();
         topics.dedup();
         let is_due = match &last {
-            Some((at, known)) => now.since(*at) >= interval || *known != topics,
+            Some((at, known)) => {
+                now.since(*at) >= interval
+                    || *known != topics
+                    || existing.iter().any(|id| image.topic(*id).is_none())
+            }
             None => ownership::uses_store(&shard),
         };
         if !is_due
@@ -49,21 +60,26 @@ pub(super) async fn run(shard: Rc<Shard>) {
         {
             continue;
         }
-        let outcome = writer.write(&shard, &image).await;
+        let groups = groups::back_up(&shard).await;
         // The group coordinators need a moment after a start.
-        if !matches!(outcome, Err(TieringError::Access(_) | TieringError::GroupOffsets(_)))
-            || last.is_some()
-        {
-            last = Some((now, topics));
+        if groups.is_err() && last.is_none() && now.since(started_at) < interval {
+            continue;
+        }
+        let loading = groups.as_ref().err().copied();
+        let mut outcome = writer.write(&shard, &image, groups).await;
+        if let Some(code) = loading.filter(|_| was_loading) {
+            outcome = outcome.and(Err(TieringError::GroupOffsets(code)));
+        }
+        was_loading = loading.is_some();
+        if !matches!(outcome, Err(TieringError::Access(_))) || last.is_some() {
+            (last, existing) = (Some((now, topics)), image.topics().map(|it| it.id).collect());
         }
         let Err(error) = outcome else {
             shard.tiering.backup_error.take();
             continue;
         };
         writer.written = None;
-        if let Some(error) =
-            error.of_partition().filter(|_| !matches!(error, TieringError::GroupOffsets(_)))
-        {
+        if let Some(error) = error.of_partition() {
             shard.tiering.count(|it| it.failures += 1);
             let message = format!("cannot back up settings and group offsets: {error}");
             if shard.tiering.backup_error.replace(Some(message)).is_none() {
@@ -79,9 +95,47 @@ pub(super) async fn run(shard: Rc<Shard>) {
 }
 
 impl Writer {
-    async fn write(&mut self, shard: &Rc<Shard>, image: &Image) -> Result<(), TieringError> {
+    /// Adds the groups that have recently left this broker to `current`, because their new
+    /// coordinator has yet to write them. If `current` is unknown, all earlier groups stay.
+    async fn with_former_groups(
+        &mut self,
+        shard: &Shard,
+        current: Option<Vec<GroupBackup>>,
+    ) -> Result<Vec<GroupBackup>, TieringError> {
+        let now = shard.world.now();
+        let seen = |it: GroupBackup| (it.id.clone(), (it, now));
+        if self.groups.is_none() {
+            let key = backup_key(&shard.node.cluster_id, shard.node.broker_id);
+            let stored = match shard.tiering.read(&key, BACKUP_BYTES_MAX, Backup::decode).await {
+                Ok(backup) => backup.groups,
+                Err(ReadError::Missing(_) | ReadError::Corrupt(..)) => Vec::new(),
+                Err(error) => return Err(error.into()),
+            };
+            self.groups = Some(stored.into_iter().map(seen).collect());
+        }
+        let groups = self.groups.get_or_insert_default();
+        if let Some(current) = current {
+            // One interval may pass before the move, and one after it.
+            let kept = task_interval(shard) * 3 + Duration::from_secs(2);
+            groups.retain(|_, (_, seen_at)| now.since(*seen_at) < kept);
+            for group in current {
+                groups.extend([seen(group)]);
+                shard.world.yield_if_needed().await;
+            }
+        }
+        Ok(shard.world.collect(groups.values().map(|it| it.0.clone())).await)
+    }
+
+    async fn write(
+        &mut self,
+        shard: &Rc<Shard>,
+        image: &Image,
+        groups: Result<(Vec<GroupBackup>, Vec<String>), ErrorCode>,
+    ) -> Result<(), TieringError> {
+        let (groups, share_groups) = groups.ok().unzip();
         let (groups, share_groups) =
-            groups::back_up(shard).await.map_err(TieringError::GroupOffsets)?;
+            (self.with_former_groups(shard, groups).await?, share_groups.unwrap_or_default());
+        let group_count = groups.len();
         let settings = has_manifests(shard).then(|| self.settings(shard, image)).transpose()?;
         let mut backup = Backup {
             taken_ms: 0,
@@ -113,7 +167,6 @@ impl Writer {
             self.written.filter(|(_, at)| now.since(*at) < period && has_manifests(shard));
         let encode = move || {
             backup.high_watermarks.sort_unstable();
-            backup.groups.sort_unstable_by(|a, b| a.id.cmp(&b.id));
             let bytes = backup.encode();
             let digest = crc32c(&bytes[..bytes.len() - size_of::<u32>()]);
             (written.map(|it| it.0) != Some(digest)).then(|| {
@@ -125,10 +178,13 @@ impl Writer {
         };
         let Some((digest, bytes)) = shard.world.blocking(encode).await? else { return Ok(()) };
         let bytes = bytes.ok_or(TieringError::TooLarge("backup"))?;
-        if bytes.len() as u64 > BACKUP_BYTES_MAX / 5 * 4 {
+        if bytes.len() as u64 > BACKUP_BYTES_MAX / 5 * 4 || group_count > BACKUP_GROUPS_MAX / 5 * 4
+        {
             tracing::warn!(
                 bytes = bytes.len(),
-                limit = BACKUP_BYTES_MAX,
+                bytes_max = BACKUP_BYTES_MAX,
+                groups = group_count,
+                groups_max = BACKUP_GROUPS_MAX,
                 "the backup exceeds 80% of its size limit; delete unused groups"
             );
         }
@@ -136,6 +192,7 @@ impl Writer {
         let key = backup_key(&shard.node.cluster_id, shard.node.broker_id);
         shard.tiering.put_now(&key, vec![bytes.into()]).await?;
         self.written = Some((digest, now));
+        shard.tiering.has_backup.set(true);
         Ok(())
     }
 

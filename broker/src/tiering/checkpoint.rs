@@ -14,7 +14,7 @@ use protocol::{ErrorCode, TopicPartition};
 use runtime::Nanos;
 
 use super::error::TieringError;
-use super::{catch_up, has_manifests, ownership, progress, recovery};
+use super::{catch_up, has_manifests, ownership, progress, recovery, snapshot};
 use crate::partitions::partition::Partition;
 use crate::partitions::tiered;
 use crate::shard::tiering::progress::Checkpoints;
@@ -27,17 +27,29 @@ pub(super) fn describe(shard: &Shard, image: &Image, topic: &Topic) -> TopicDesc
     let (mut configs, config) =
         (topic.configs.clone(), settings::topic_config(shard, image, topic));
     // With other defaults, a new cluster would delete the records that it has restored.
-    if config.cleanup.compact {
-        let policy = if config.cleanup.delete { "compact,delete" } else { "compact" };
-        configs.entry("cleanup.policy".to_owned()).or_insert_with(|| policy.to_owned());
+    let mut keep = |name: &str, value: String| {
+        configs.entry(name.to_owned()).or_insert(value);
+    };
+    match (config.cleanup.compact, config.cleanup.delete) {
+        (true, true) => keep("cleanup.policy", "compact,delete".to_owned()),
+        (true, false) => keep("cleanup.policy", "compact".to_owned()),
+        (false, true) if config.tiering.is_some() => keep("cleanup.policy", "delete".to_owned()),
+        (false, _) => {}
+    }
+    for (name, millis, default) in [
+        ("delete.retention.ms", config.delete_retention_ms, 86_400_000),
+        ("min.compaction.lag.ms", config.min_compaction_lag_ms, 0),
+    ] {
+        if config.cleanup.compact && millis > default {
+            keep(name, millis.to_string());
+        }
     }
     if config.tiering.is_some() || config.cleanup.compact && config.cleanup.delete {
         for (name, limit) in
             [("retention.ms", config.retention_ms), ("retention.bytes", config.retention_bytes)]
         {
             let limit = limit.filter(|_| config.cleanup.delete);
-            let value = limit.map_or_else(|| "-1".to_owned(), |limit| limit.to_string());
-            configs.entry(name.to_owned()).or_insert(value);
+            keep(name, limit.map_or_else(|| "-1".to_owned(), |limit| limit.to_string()));
         }
     }
     let replicas = topic.partitions.first().map_or(1, |it| it.replicas.len() - it.adding.len());
@@ -98,15 +110,13 @@ pub(super) async fn publish(
 ) -> Result<(), TieringError> {
     let digest = checkpoint.digest(namespace);
     let is_current = || state.current.borrow().as_ref().is_some_and(|it| it.0 == digest);
-    if is_current() {
+    if is_current() && !state.needs_listing.get() {
         return Ok(());
     }
     ownership::check(shard).await?;
-    let number = match state.next_number.get() {
-        Some(number) => number,
-        None => find_existing(shard, partition, state, namespace).await?,
-    };
-    state.next_number.set(Some(number + 1));
+    if state.needs_listing.get() {
+        find_existing(shard, partition, state, namespace).await?;
+    }
     if is_current() {
         return Ok(());
     }
@@ -117,31 +127,25 @@ pub(super) async fn publish(
     if partition.has_resigned() {
         return Err(TieringError::NotLeader);
     }
-    let (leader_epoch, metadata_version) = (partition.epoch(), checkpoint.metadata_version);
-    let key = CheckpointKey {
-        namespace,
-        partition: partition.id,
-        leader_epoch,
-        number,
-        metadata_version,
-        digest,
-    };
+    let number = state.next_number.get().unwrap_or(0);
+    state.next_number.set(Some(number.saturating_add(1)));
+    let key = checkpoint.key(namespace, partition.epoch(), number).to_string();
     // If the write fails, either checkpoint may be the current one until a third replaces both.
-    let replaced = state.current.take().map(|it| it.1);
-    state.obsolete.borrow_mut().extend(replaced.into_iter().chain([key.to_string()]));
-    shard.tiering.put_now(&key.to_string(), vec![bytes.into()]).await?;
-    state.obsolete.borrow_mut().retain(|it| *it != key.to_string());
-    state.current.replace(Some((digest, key.to_string())));
+    state.obsolete.borrow_mut().extend(state.current.take().map(|it| it.1));
+    state.needs_listing.set(true);
+    shard.tiering.put_now(&key, vec![bytes.into()]).await?;
+    state.needs_listing.set(false);
+    state.current.replace(Some((digest, key)));
     Ok(())
 }
 
-/// Lists a partition's checkpoints, and returns the number of this leader's next one.
+/// Updates `state` from a listing of the partition's checkpoints.
 async fn find_existing(
     shard: &Rc<Shard>,
     partition: &Partition,
     state: &Checkpoints,
     namespace: Namespace,
-) -> Result<u64, TieringError> {
+) -> Result<(), TieringError> {
     let mut stored = Vec::new();
     let note =
         |it: runtime::ObjectInfo| stored.extend(CheckpointKey::parse(&it.key).zip(Some(it.bytes)));
@@ -158,26 +162,36 @@ async fn find_existing(
     }
     let number = stored.last().filter(|it| it.0.leader_epoch == partition.epoch());
     let number = number.map_or(0, |it| it.0.number.saturating_add(1));
-    // A former leader may still replace its snapshot, so each leader needs a checkpoint of its own.
-    let current = stored.pop_if(|(_, bytes)| *bytes > 0 && namespace == Namespace::Tiered);
+    let earlier = state.next_number.replace(state.next_number.get().max(Some(number)));
+    let known = state.current.take().map(|it| it.1);
+    let current = stored.pop_if(|(key, bytes)| match earlier {
+        // A former leader may still replace its snapshot, so each leader writes its own checkpoint.
+        None => *bytes > 0 && namespace == Namespace::Tiered,
+        // A failed write may yet take effect, and would then be newer than any listed checkpoint.
+        Some(_) => known == Some(key.to_string()),
+    });
     state.current.replace(current.map(|(key, _)| (key.digest, key.to_string())));
-    state.obsolete.borrow_mut().extend(stored.iter().map(|it| it.0.to_string()));
-    Ok(number)
+    state.obsolete.replace(stored.iter().map(|it| it.0.to_string()).collect());
+    state.needs_listing.set(false);
+    Ok(())
 }
 
 impl Checkpoints {
     /// The keys that may be deleted now. None may while the current checkpoint is unknown.
     pub(super) fn deletable(&self) -> Vec<String> {
-        if self.current.borrow().is_some() { self.obsolete.borrow().clone() } else { Vec::new() }
+        let is_known = self.current.borrow().is_some();
+        self.obsolete.borrow().iter().filter(|_| is_known).cloned().collect()
     }
 
     pub(super) fn forget(&self, deleted: &[String]) {
-        self.obsolete.borrow_mut().retain(|key| !deleted.contains(key));
+        for key in deleted {
+            self.obsolete.borrow_mut().remove(key);
+        }
     }
 }
 
-/// Waits until the store has the log start offset of a tiered partition, so that no recovery brings
-/// back the records before it.
+/// Waits until the store has the log start offset of a tiered or compacted partition, so that no
+/// recovery brings back the records before it.
 ///
 /// # Errors
 /// Fails if the leader changes or `deadline` passes.
@@ -186,22 +200,25 @@ pub(crate) async fn await_checkpoint(
     partition: &Partition,
     deadline: Nanos,
 ) -> Result<(), ErrorCode> {
-    if !has_manifests(shard)
-        || tiered::remote_log(shard, partition.id).is_none()
-        || partition.config().tiering.is_none()
-    {
+    let is_tiered = partition.config().tiering.is_some();
+    if !has_manifests(shard) || is_tiered && tiered::remote_log(shard, partition.id).is_none() {
         return Ok(());
     }
+    let start = partition.log.log_start_offset().get();
     let written = async {
         loop {
-            match Box::pin(publish_remote_log(shard, partition)).await {
+            let published = match is_tiered {
+                true => Box::pin(publish_remote_log(shard, partition)).await.map(|_| true),
+                false => snapshot::starts_at(shard, partition, start),
+            };
+            match published {
                 // The store describes another cluster.
-                Ok(_)
+                Ok(true)
                 | Err(TieringError::Access(StoreProblem::Copy | StoreProblem::Replaced(_))) => {
                     return Ok(());
                 }
-                Err(_) if partition.has_resigned() => return Err(ErrorCode::NotLeaderOrFollower),
-                Err(_) => shard.world.sleep(RETRY_BACKOFF).await,
+                _ if partition.has_resigned() => return Err(ErrorCode::NotLeaderOrFollower),
+                _ => shard.world.sleep(RETRY_BACKOFF).await,
             }
         }
     };

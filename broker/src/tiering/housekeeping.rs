@@ -75,6 +75,9 @@ async fn keep(
         expire_in_manifest(shard, partition, progress).await
     };
     let manifests = manifests.await;
+    if progress.full_check_at.get().is_some_and(|at| at <= shard.world.now()) {
+        progress.checkpoints.needs_listing.set(true);
+    }
     let log = checkpoint::publish_remote_log(shard, partition).await?;
     sweep::run(shard, partition.id, &log, progress).await?;
     manifests

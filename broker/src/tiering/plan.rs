@@ -157,8 +157,8 @@ impl Tiers {
     }
 
     /// The new local start, if it advances. Every offset below it is deleted from both tiers, or is
-    /// below the end of the remote tier. If a replica's disk is low, one more segment is deleted than
-    /// local retention asks for, and if it is full, all are.
+    /// below the end of the remote tier. If a replica's disk is low, one more segment is deleted
+    /// than local retention asks for, and if it is full, all are.
     pub(super) fn next_local_start(&self) -> Option<i64> {
         let mut start = self.local_start.max(self.remote.start());
         let mut size: u64 = self.local.iter().map(|it| it.bytes).sum();

@@ -16,11 +16,11 @@ use protocol::batch::RawBatch;
 use protocol::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicPartition};
 use runtime::TaskClass;
 use runtime::sync::Semaphore;
-use storage::{AppendContext, AppendError, AppendOrigin, Log, TransactionEnd};
+use storage::{AppendContext, AppendError, AppendOrigin, CompactionBounds, Log, TransactionEnd};
 
 use super::error::TieringError;
 use super::housekeeping::write_manifest;
-use super::{note, ownership};
+use super::{note, ownership, snapshot};
 use crate::partitions::partition::Partition;
 use crate::partitions::tiered::{self, load};
 use crate::shard::Shard;
@@ -144,9 +144,11 @@ async fn rebuild_remote_log(
     if is_unchanged {
         return Ok(None);
     }
-    while segments.last().is_some_and(|it| it.name.end > committed_end && is_superseded(it, log)) {
-        segments.pop();
-    }
+    // A later leader that built on a segment shows that the segment was committed.
+    let newest = segments.iter().map(|it| it.name.leader_epoch).max().unwrap_or_default();
+    let is_dropped =
+        |it: &RemoteSegment| it.name.end > committed_end && is_superseded(it, log, newest);
+    segments.truncate(segments.iter().position(is_dropped).unwrap_or(usize::MAX));
     let has_hole = segments.windows(2).any(|it| it[0].name.end < it[1].name.base);
     let mut rebuilt = RemoteLog::empty(generation, start);
     let is_consistent = if segments.len() < TAIL_SEGMENTS && !has_hole {
@@ -171,12 +173,12 @@ async fn rebuild_remote_log(
     Ok(Some(rebuilt))
 }
 
-/// Whether the local log has all offsets of a segment that may never have been committed, with
-/// records of a later leader among them. An unclean election has then replaced the segment's.
-fn is_superseded(segment: &RemoteSegment, log: &Log) -> bool {
+/// Whether the local log has the start of a segment that may never have been committed, and among
+/// its offsets a record from after the epoch `newest`. That record has replaced the segment's.
+fn is_superseded(segment: &RemoteSegment, log: &Log, newest: LeaderEpoch) -> bool {
     let last = segment.name.end.min(log.log_end_offset().get()) - 1;
     (log.log_start_offset().get()..=last).contains(&segment.name.base)
-        && log.epoch_at(last).is_some_and(|it| it > segment.name.leader_epoch)
+        && log.epoch_at(last).is_some_and(|it| it > newest)
 }
 
 /// Commits the complete segments in the store that lie between the remote log and the local one.
@@ -210,13 +212,19 @@ async fn append_unlisted(
     Ok(())
 }
 
-/// Fills the log from the partition's snapshot. Returns an empty value if it had one.
+/// Replaces the log by the partition's snapshot, if that has more records of the same or a later
+/// history. Returns an empty value if there is a snapshot, which an earlier attempt may have
+/// loaded.
 async fn load_snapshot(
     shard: &Rc<Shard>,
     log: &Log,
     epoch: LeaderEpoch,
 ) -> Result<Option<RemoteLog>, TieringError> {
     let id = log.partition();
+    if snapshot::Schedule::of(shard).is_none() && log.log_end_offset() > Offset::ZERO {
+        // The snapshot may be outdated.
+        return Ok(None);
+    }
     let Some((_, checkpoint)) = shard.tiering.current_checkpoint(Namespace::Snapshots, id).await?
     else {
         return Ok(None);
@@ -226,11 +234,24 @@ async fn load_snapshot(
         shard.tiering.count(|it| it.damaged_objects += 1);
         tracing::error!(partition = %id, "a snapshot lacks objects; loading only the records before them");
     }
+    let (start, local_end) = (checkpoint.log.start(), log.log_end_offset().get());
+    let (end, last_epoch) =
+        segments.last().map_or((start, i32::MAX), |it| (it.name.end, it.last_epoch));
+    let is_newer = log.epoch_at(local_end - 1).is_some_and(|it| it.get() > last_epoch);
+    if end <= local_end || is_newer {
+        return Ok(Some(RemoteLog::default()));
+    }
+    let mut loading = Loading { shard, log, epoch, is_trial: true };
+    if local_end > 0 {
+        // A corrupt snapshot must not cost the records that the log has.
+        loading.copy(segments).await?;
+    }
+    loading.is_trial = false;
     // The replica must not become a follower while this task appends.
-    if !shard.tiering.restarting.borrow_mut().insert(id) {
+    if leader_epoch(shard, id) != Some(epoch) || !shard.tiering.restarting.borrow_mut().insert(id) {
         return Err(TieringError::NotLeader);
     }
-    let loaded = Loading { shard, log, epoch }.load(checkpoint.log.start(), segments).await;
+    let loaded = loading.load(start.max(log.log_start_offset().get()), segments).await;
     if loaded.is_err() {
         // The next attempt, or the next leader, starts again.
         let _failed = log.start_at(Offset::ZERO).await;
@@ -245,6 +266,8 @@ struct Loading<'a> {
     shard: &'a Rc<Shard>,
     log: &'a Log,
     epoch: LeaderEpoch,
+    /// Whether the objects are only read and verified.
+    is_trial: bool,
 }
 
 fn failed(error: impl std::fmt::Display) -> TieringError {
@@ -255,10 +278,26 @@ impl Loading<'_> {
     async fn load(&self, start: i64, segments: &[RemoteSegment]) -> Result<(), TieringError> {
         let (shard, log, id) = (self.shard, self.log, self.log.partition());
         let start = Offset::new(start).unwrap_or_default();
+        let had_records = log.log_end_offset() > Offset::ZERO;
         // The first batch may begin before the start.
         log.start_at(if segments.is_empty() { start } else { Offset::ZERO })
             .await
             .map_err(failed)?;
+        self.copy(segments).await?;
+        self.abort_transactions(segments.last().map_or(0, |it| it.uploaded_ms)).await?;
+        // A follower with an older log may have records whose tombstones the snapshot lacks.
+        let end = log.log_end_offset();
+        let removal = if had_records { end } else { Offset::ZERO };
+        log.set_compaction_bounds(CompactionBounds { removal, superseding: end })
+            .map_err(failed)?;
+        log.trim(start.min(end)).map_err(failed)?;
+        shard.store.durable(shard.store.newest_ticket()).await.map_err(failed)?;
+        tracing::info!(partition = %id, %end, "loaded a snapshot from the object store");
+        Ok(())
+    }
+
+    async fn copy(&self, segments: &[RemoteSegment]) -> Result<(), TieringError> {
+        let (shard, id) = (self.shard, self.log.partition());
         for segment in segments {
             let key = ObjectKey::index(Namespace::Snapshots, id, segment.name);
             let index = shard.tiering.index(&key).await?;
@@ -278,14 +317,12 @@ impl Loading<'_> {
                         "the object {object} is corrupt; repair or delete it"
                     )));
                 }
-                self.append_all(&loaded.bytes).await?;
+                if !self.is_trial {
+                    self.append_all(&loaded.bytes).await?;
+                }
                 blocks = &blocks[intact..];
             }
         }
-        self.abort_transactions(segments.last().map_or(0, |it| it.uploaded_ms)).await?;
-        log.trim(start.min(log.log_end_offset())).map_err(failed)?;
-        shard.store.durable(shard.store.newest_ticket()).await.map_err(failed)?;
-        tracing::info!(partition = %id, end = %log.log_end_offset(), "loaded a snapshot from the object store");
         Ok(())
     }
 
@@ -315,8 +352,9 @@ impl Loading<'_> {
         for batch in load::batches(bytes, 0).filter(|it| it.base >= self.log.log_end_offset().get())
         {
             let batch = RawBatch(&bytes[batch.bytes]).check().map_err(failed)?;
-            self.retry(|| self.log.append(&batch, context)).await?;
+            // No yield follows the last batch, so that it is written together with the markers.
             self.shard.world.yield_if_needed().await;
+            self.retry(|| self.log.append(&batch, context)).await?;
         }
         Ok(())
     }

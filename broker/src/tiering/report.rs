@@ -3,13 +3,15 @@
 use std::rc::Rc;
 
 use inspect::tiering::{
-    MissingOffsets, PartitionError, StoreProblem, TieredPartition, TieringQuery, TieringReport,
+    CompactedPartition, MissingOffsets, PartitionError, StoreProblem, TieredPartition,
+    TieringQuery, TieringReport,
 };
 use metadata::Image;
 use metadata::remote::manifest::Hole;
 use protocol::TopicPartition;
 
 use super::plan::Tiers;
+use super::snapshot;
 use crate::partitions::partition::Partition;
 use crate::shard::Shard;
 use crate::shard::tiering::Activity;
@@ -21,7 +23,7 @@ pub(crate) async fn describe(shard: &Shard, query: &TieringQuery) -> TieringRepo
         let topic = image.topic(id.topic);
         topic.is_some_and(|it| query.topic.as_ref().is_none_or(|name| **name == *it.name))
     };
-    let mut partitions = Vec::new();
+    let (mut partitions, mut compacted) = (Vec::new(), Vec::new());
     if image.remote_logs().next().is_some()
         || shard.config.object_storage.is_some()
         || !query.problems_only
@@ -31,6 +33,9 @@ pub(crate) async fn describe(shard: &Shard, query: &TieringQuery) -> TieringRepo
                 |it: &TieredPartition| it.last_error.is_some() || it.missing_offsets.is_some();
             let described = describe_partition(shard, &image, partition);
             partitions.extend(described.filter(|it| !query.problems_only || has_problem(it)));
+            if !query.problems_only && snapshot::applies_to(partition) {
+                compacted.extend(describe_compacted(shard, &image, partition));
+            }
             shard.world.yield_if_needed().await;
         }
     }
@@ -54,6 +59,8 @@ pub(crate) async fn describe(shard: &Shard, query: &TieringQuery) -> TieringRepo
     TieringReport {
         object_storage: shard.config.object_storage.as_ref().map(|it| it.url().to_owned()),
         partitions,
+        compacted,
+        has_backup: shard.tiering.has_backup.get(),
         store_problem: match shard.config.object_storage {
             Some(_) => shard.tiering.access.problem(),
             None => needs_store.then_some(StoreProblem::NotConfigured),
@@ -64,6 +71,19 @@ pub(crate) async fn describe(shard: &Shard, query: &TieringQuery) -> TieringRepo
             .collect(),
         backup_error: shard.tiering.backup_error.borrow().clone(),
     }
+}
+
+fn describe_compacted(
+    shard: &Shard,
+    image: &Image,
+    partition: &Partition,
+) -> Option<CompactedPartition> {
+    Some(CompactedPartition {
+        topic: image.topic(partition.id.topic)?.name.to_string(),
+        partition: partition.id.index.get(),
+        log_end_offset: partition.log.log_end_offset().get(),
+        snapshot_end_offset: snapshot::latest(shard, partition).and_then(|it| it.end()),
+    })
 }
 
 /// Returns `None` if the partition is not tiered.

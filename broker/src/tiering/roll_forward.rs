@@ -5,26 +5,29 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use client::tiering::ObjectReader;
+use client::tiering::{ObjectReader, ReadError};
+use futures_util::{StreamExt, stream};
 use inspect::tiering::StoreProblem;
 use metadata::config::{REMOTE_STORAGE_ENABLE, TopicConfig, is_set};
 use metadata::control::Command;
 use metadata::image::ConfigMap;
 use metadata::recovery::awaits_log_ends;
-use metadata::remote::checkpoint::{Checkpoint, CheckpointKey};
+use metadata::remote::checkpoint::{Checkpoint, CheckpointKey, newest_of_cluster};
 use metadata::remote::objects::Namespace;
-use metadata::remote::{RestoredPartition, RestoredTopic, TieringCommand};
+use metadata::remote::{RemoteLog, RestoredPartition, RestoredTopic, TieringCommand};
 use metadata::{Image, Topic, topic_name};
 use protocol::mutation::{self, Bug};
-use protocol::{LeaderEpoch, TopicId};
+use protocol::{LeaderEpoch, TopicId, TopicPartition};
 
 use super::error::TieringError;
-use super::{CHECK_INTERVAL, has_manifests, ownership};
+use super::{CHECK_INTERVAL, checkpoint, has_manifests, ownership};
 use crate::partitions::tiered;
 use crate::shard::{Shard, settings};
 
 /// More partitions than fit into a command. The count in the store is not trusted.
 const PARTITIONS_MAX: usize = 150_000;
+
+const CONCURRENT_READS: usize = 16;
 
 fn is_waiting(topic: &Topic) -> bool {
     !topic_name::is_internal(&topic.name) && topic.partitions.iter().any(awaits_log_ends)
@@ -56,21 +59,36 @@ async fn roll_forward(shard: &Rc<Shard>) -> Result<(), TieringError> {
         }
         Err(problem) => return Err(problem.into()),
     }
-    // For each topic: the checkpoint from the newest metadata, and the highest leader epoch.
-    let mut newest: BTreeMap<TopicId, (CheckpointKey, LeaderEpoch)> = BTreeMap::new();
+    let (mut keys, mut epochs) = (Vec::new(), BTreeMap::<TopicId, LeaderEpoch>::new());
     for namespace in Namespace::ALL {
-        for (partition, key) in shard.tiering.current_checkpoints(namespace).await? {
-            let (known, epoch) = newest.entry(partition.topic).or_insert((key, key.leader_epoch));
-            *known = std::cmp::max_by_key(*known, key, |it| it.metadata_version);
-            *epoch = key.leader_epoch.max(*epoch);
-        }
+        keys.extend(shard.tiering.current_checkpoints(namespace).await?.into_values());
     }
-    for (id, (key, leader_epoch)) in newest {
-        let image = shard.view.image();
+    for key in &keys {
+        let epoch = epochs.entry(key.partition.topic).or_default();
+        *epoch = key.leader_epoch.max(*epoch);
+    }
+    let mut newest = newest_of_cluster(&shard.node.cluster_id, &keys);
+    newest.retain(|id, _| shard.view.image().topic(*id).is_some_and(|it| is_waiting(it)));
+    let read = async |key| (key, read_checkpoint(shard, key, &keys).await);
+    let mut reads = stream::iter(newest.into_values()).map(read).buffered(CONCURRENT_READS);
+    while let Some((key, checkpoint)) = reads.next().await {
+        let (image, id) = (shard.view.image(), key.partition.topic);
         let Some(topic) = image.topic(id).filter(|it| is_waiting(it)) else { continue };
-        let checkpoint = shard.tiering.checkpoint(&key).await?;
+        let leader_epoch = epochs[&id];
+        let checkpoint = match checkpoint {
+            Err(error @ ReadError::Corrupt(..)) => {
+                shard.tiering.count(|it| it.damaged_objects += 1);
+                tracing::error!(topic = &*topic.name, %error, "cannot tell which settings a topic had; removing its retention limits");
+                unknown_settings(
+                    checkpoint::current(shard, key.partition, &RemoteLog::default())?,
+                    &key,
+                )
+            }
+            read => read?,
+        };
         let config = settings::topic_config(shard, &image, topic);
-        let configs = lost_configs(&config, known_generation(&image, &key), &checkpoint);
+        let configs =
+            lost_configs(&config, known_generation(&image, checkpoint.partition), &checkpoint);
         let count = (checkpoint.topic.partitions as usize).min(PARTITIONS_MAX);
         let is_behind =
             |it: &metadata::Partition| awaits_log_ends(it) && it.leader_epoch < leader_epoch;
@@ -110,8 +128,37 @@ async fn roll_forward(shard: &Rc<Shard>) -> Result<(), TieringError> {
     Ok(())
 }
 
-fn known_generation(image: &Image, key: &CheckpointKey) -> u32 {
-    image.remote_log(key.partition).map_or(0, |it| it.generation())
+/// Reads the checkpoint `key`; if that is corrupt, the newest of the topic's other ones in `keys`.
+async fn read_checkpoint(
+    shard: &Shard,
+    key: CheckpointKey,
+    keys: &[CheckpointKey],
+) -> Result<Checkpoint, ReadError> {
+    let read = shard.tiering.checkpoint(&key).await;
+    if !matches!(read, Err(ReadError::Corrupt(..))) {
+        return read;
+    }
+    let others = keys.iter().filter(|it| it.partition.topic == key.partition.topic && **it != key);
+    match newest_of_cluster(&shard.node.cluster_id, others).into_values().next() {
+        Some(other) => shard.tiering.checkpoint(&other).await,
+        None => read,
+    }
+}
+
+/// Changes `checkpoint` to the settings that keep every record of a topic with the checkpoint
+/// `key`.
+fn unknown_settings(mut checkpoint: Checkpoint, key: &CheckpointKey) -> Checkpoint {
+    let configs = &mut checkpoint.topic.configs;
+    configs.extend(["retention.ms", "retention.bytes"].map(|it| (it.to_owned(), "-1".to_owned())));
+    let is_compacted = configs.get("cleanup.policy").is_some_and(|it| it.contains("compact"));
+    if key.namespace == Namespace::Tiered && !is_compacted {
+        configs.insert(REMOTE_STORAGE_ENABLE.to_owned(), "true".to_owned());
+    }
+    checkpoint
+}
+
+fn known_generation(image: &Image, partition: TopicPartition) -> u32 {
+    image.remote_log(partition).map_or(0, |it| it.generation())
 }
 
 /// The configs that `checkpoint` has and that a topic with `config` needs to keep its records.
@@ -129,12 +176,15 @@ fn lost_configs(config: &TopicConfig, generation: u32, checkpoint: &Checkpoint) 
         configs.entry("cleanup.policy".to_owned()).or_insert_with(|| "delete".to_owned());
         return configs;
     }
+    let is_only_compacted =
+        described.get("cleanup.policy").is_some_and(|it| !it.contains("delete"));
     let limits =
         [("retention.ms", config.retention_ms), ("retention.bytes", config.retention_bytes)];
     let longer = limits.into_iter().filter_map(|(name, limit)| {
-        let (limit, value) = (limit.filter(|_| config.cleanup.delete)?, described.get(name)?);
+        let value = if is_only_compacted { "-1" } else { described.get(name)? };
+        let limit = limit.filter(|_| config.cleanup.delete)?;
         let is_longer = value.parse::<u64>().ok().is_none_or(|value| value > limit);
-        is_longer.then(|| (name.to_owned(), value.clone()))
+        is_longer.then(|| (name.to_owned(), value.to_owned()))
     });
     longer.collect()
 }

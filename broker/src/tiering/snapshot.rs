@@ -2,8 +2,9 @@
 //!
 //! A snapshot is a list of segments: a full copy of the committed log, followed by increments.
 //! Compaction goes on while it is written, which is safe under two conditions. The snapshot must
-//! reach every record for which compaction has removed an older one. And no tombstone or transaction
-//! marker may be removed between the upload of the records that it applies to and its own.
+//! reach every record for which compaction has removed an older one. And no tombstone or
+//! transaction marker may be removed between the upload of the records that it applies to and its
+//! own.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -31,8 +32,9 @@ const NAMESPACE: Namespace = Namespace::Snapshots;
 const SEGMENT_BYTES: u64 = 256 << 20;
 /// A snapshot with this many increments is replaced by a full copy.
 const INCREMENTS_MAX: u64 = 1_000;
-/// A snapshot that holds records which compaction has removed is replaced after this time.
-const AGE_MAX_MS: i64 = 86_400_000;
+/// A snapshot that holds records which compaction has removed is replaced after one day for each of
+/// these amounts in the log, and after a week at most.
+const BYTES_PER_DAY: u64 = 4 << 30;
 
 /// The shortest and the longest interval between two snapshots of a partition.
 #[derive(Debug, Clone, Copy)]
@@ -62,6 +64,31 @@ pub(super) fn applies_to(partition: &Partition) -> bool {
     config.cleanup.compact && config.tiering.is_none() && !partition.is_internal
 }
 
+/// The newest snapshot that the leader knows.
+pub(super) fn latest(shard: &Shard, partition: &Partition) -> Option<Rc<RemoteLog>> {
+    let progress = shard.tiering.progress.borrow();
+    let state = progress.get(&(partition.id, partition.epoch().get()))?.snapshots.borrow();
+    state.as_ref()?.latest.borrow().clone()
+}
+
+/// Whether the store has no snapshot of the partition with records below `start`.
+pub(super) fn starts_at(
+    shard: &Shard,
+    partition: &Partition,
+    start: i64,
+) -> Result<bool, TieringError> {
+    let has_snapshots = applies_to(partition)
+        && shard.config.object_storage.is_some()
+        && Schedule::of(shard).is_some();
+    if !has_snapshots
+        || start == 0
+        || latest(shard, partition).is_some_and(|it| it.start() >= start)
+    {
+        return Ok(true);
+    }
+    shard.tiering.access.problem().map_or(Ok(false), |it| Err(it.into()))
+}
+
 fn committed(partition: &Partition) -> i64 {
     partition.high_watermark().min(partition.log.durable_offset().get())
 }
@@ -69,9 +96,10 @@ fn committed(partition: &Partition) -> i64 {
 /// Whether a snapshot should be replaced by a full copy of a log of `local_bytes`.
 fn is_outgrown(snapshot: &RemoteLog, local_bytes: u64, now_ms: i64) -> bool {
     let age_ms = snapshot.tail().first().map_or(0, |it| now_ms.saturating_sub(it.uploaded_ms));
+    let days = local_bytes.div_ceil(BYTES_PER_DAY).clamp(1, 7).cast_signed();
     snapshot.bytes() > local_bytes.saturating_mul(2).saturating_add(1 << 20)
         || snapshot.segment_count() > INCREMENTS_MAX + snapshot.bytes() / SEGMENT_BYTES
-        || age_ms >= AGE_MAX_MS && snapshot.bytes() > local_bytes
+        || age_ms >= days * 86_400_000 && snapshot.bytes() > local_bytes
 }
 
 pub(super) fn start_if_due(
@@ -89,7 +117,12 @@ pub(super) fn start_if_due(
     let (log, now, topic) = (&partition.log, shard.world.now(), topic_state(shard, partition));
     let (latest, has_succeeded) = (state.latest.borrow().clone(), state.topic.borrow().is_some());
     let is_trimmed = latest.as_ref().is_some_and(|it| it.start() < log.log_start_offset().get());
+    if state.check_at.get().is_none_or(|at| at <= now) {
+        state.check_at.set(Some(sweep::next_full_check(shard, state.check_at.get().is_none())));
+        state.is_check_due.set(true);
+    }
     let is_changed = is_trimmed
+        || state.is_check_due.get()
         || state.topic.borrow().as_ref() != Some(&topic)
         || !state.checkpoints.obsolete.borrow().is_empty() && ownership::may_delete(shard)
         || latest.is_none_or(|it| {
@@ -108,7 +141,12 @@ pub(super) fn start_if_due(
     state.attempts.set(Some((if waited / 2 > interval { now } else { busy_since }, now)));
     let (shard, partition, limits) = (Rc::clone(shard), Rc::clone(partition), Rc::clone(limits));
     shard.world.clone().spawn(TaskClass::Background, async move {
-        let turn = limits.snapshots.acquire(1).await;
+        let is_large = partition.log.size_bytes() > SEGMENT_BYTES;
+        let turn =
+            if is_large { &limits.large_snapshots } else { &limits.snapshots }.acquire(1).await;
+        if state.is_check_due.take() {
+            state.checkpoints.needs_listing.set(true);
+        }
         let outcome = write(&shard, &partition, &state, &limits).await;
         drop(turn);
         state.topic.replace(outcome.is_ok().then_some(topic));
@@ -143,10 +181,24 @@ async fn read_latest(
         Ok(None) | Err(ReadError::Corrupt(..)) => return Ok((Rc::default(), None)),
         Err(error) => return Err(error.into()),
     };
-    let mut usable = RemoteLog::empty(0, stored.start());
-    let complete = complete_segments(&*shard.tiering, partition.id, &stored).await?;
-    let is_intact = complete.iter().all(|it| usable.add(*it)) && usable == stored;
-    Ok((Rc::new(usable), is_intact.then_some(key.digest)))
+    let usable = usable_part(shard, partition, &stored).await?;
+    let digest = (*usable == stored).then_some(key.digest);
+    Ok((usable, digest))
+}
+
+/// The part of a snapshot that a restore could use.
+async fn usable_part(
+    shard: &Shard,
+    partition: &Partition,
+    snapshot: &RemoteLog,
+) -> Result<Rc<RemoteLog>, TieringError> {
+    let mut usable = RemoteLog::empty(0, snapshot.start());
+    let complete = complete_segments(&*shard.tiering, partition.id, snapshot).await?;
+    if !complete.iter().all(|it| usable.add(*it)) || usable != *snapshot {
+        shard.tiering.count(|it| it.damaged_objects += 1);
+        tracing::warn!(partition = %partition.id, from = usable.next(), "a snapshot lacks objects; uploading their records again");
+    }
+    Ok(Rc::new(usable))
 }
 
 async fn write(
@@ -161,8 +213,8 @@ async fn write(
     }
     ownership::check(shard).await?;
     let known = state.latest.borrow().clone().filter(|_| state.is_own.get());
-    let (latest, digest) = match known {
-        Some(latest) => (latest, None),
+    let (mut latest, digest) = match known {
+        Some(latest) => (usable_part(shard, partition, &latest).await?, None),
         None => read_latest(shard, partition).await?,
     };
     let start = log.log_start_offset().get();
@@ -175,6 +227,11 @@ async fn write(
     {
         state.latest.replace(Some(latest));
         return Ok(());
+    }
+    if latest.start() < start {
+        // DeleteRecords waits for the new start, and the upload may take long.
+        Rc::make_mut(&mut latest).advance(0, start);
+        state.is_swept.set(false);
     }
     if !state.is_swept.get() {
         // Also identifies the cluster that must delete the objects if the topic is deleted.
@@ -210,7 +267,8 @@ async fn write(
             break;
         }
     }
-    let drops_segments = latest.tail().first().is_some_and(|it| !next.lists(&it.name));
+    let known = state.latest.borrow().clone().unwrap_or_default();
+    let drops_segments = known.tail().iter().any(|it| !next.lists(&it.name));
     state.is_swept.set(state.is_swept.get() && !drops_segments);
     publish(shard, partition, state, Rc::new(next)).await
 }

@@ -3,7 +3,7 @@
 //! An object is never deleted merely because the metadata does not mention its topic. A cluster
 //! that has lost its metadata, or that shares the bucket with another one, so deletes nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use client::tiering::ObjectReader;
 use metadata::Image;
 use metadata::control::Command;
 use metadata::recovery::generation;
+use metadata::remote::checkpoint::newest_of_cluster;
 use metadata::remote::objects::{Namespace, ObjectKey, Part};
 use metadata::remote::{Entry, RemoteLog};
 use protocol::{TopicId, TopicPartition};
@@ -36,6 +37,14 @@ pub(super) fn note_failure(shard: &Shard, progress: &LeaderProgress) {
     progress.recheck_at.set(Some(shard.world.now() + delay));
 }
 
+/// When to check all objects of a partition. A leader's first check is at a random time, which
+/// spreads the checks and lets leaders that change often do their share.
+pub(super) fn next_full_check(shard: &Shard, is_first: bool) -> runtime::Nanos {
+    let period = task_interval(shard).saturating_mul(INTERVALS_PER_FULL_CHECK);
+    let phase = || Duration::from_millis(shard.world.random() % (period.as_millis() as u64).max(1));
+    shard.world.now() + if is_first { phase() } else { period }
+}
+
 /// Whether [`run`] has anything to do.
 pub(super) fn is_due(shard: &Shard, remote: &RemoteLog, progress: &LeaderProgress) -> bool {
     let has_passed = |at: Option<runtime::Nanos>| at.is_some_and(|at| at <= shard.world.now());
@@ -59,10 +68,8 @@ pub(super) async fn run(
         return Ok(());
     }
     let (now, expired) = (shard.world.now(), (remote.generation(), remote.start()));
-    let period = task_interval(shard).saturating_mul(INTERVALS_PER_FULL_CHECK);
-    // The random phase spreads the checks, and lets leaders that change often do their share.
-    let phase = || Duration::from_millis(shard.world.random() % (period.as_millis() as u64).max(1));
-    let full_check_at = progress.full_check_at.get().unwrap_or_else(|| now + phase());
+    let full_check_at =
+        progress.full_check_at.get().unwrap_or_else(|| next_full_check(shard, true));
     progress.full_check_at.set(Some(full_check_at));
     if progress.recheck_at.get().is_some_and(|at| at <= now) {
         progress.recheck_at.set(None);
@@ -86,7 +93,7 @@ pub(super) async fn run(
         .inspect_err(|_: &TieringError| progress.are_recent_checked.set(!checks_recent))?;
     progress.swept.set(expired);
     if full_check_at <= now {
-        progress.full_check_at.set(Some(now + period));
+        progress.full_check_at.set(Some(next_full_check(shard, false)));
     }
     let mut keys = progress.checkpoints.deletable();
     let replaced = progress.replaced_manifests.borrow().clone();
@@ -246,11 +253,8 @@ async fn unused_snapshots(
     compacted: &BTreeSet<TopicId>,
 ) -> Result<BTreeSet<TopicId>, TieringError> {
     let version = image.version().get();
-    let mut newest = BTreeMap::new();
-    for (partition, key) in shard.tiering.current_checkpoints(Namespace::Snapshots).await? {
-        let known = newest.entry(partition.topic).or_insert(key);
-        *known = std::cmp::max_by_key(*known, key, |it| it.metadata_version);
-    }
+    let keys = shard.tiering.current_checkpoints(Namespace::Snapshots).await?;
+    let newest = newest_of_cluster(&shard.node.cluster_id, keys.values());
     let mut unused = BTreeSet::new();
     for (topic, key) in newest.iter().filter(|(topic, _)| !compacted.contains(topic)) {
         // A topic from before a quorum recovery may have been lost instead of deleted.

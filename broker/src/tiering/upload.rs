@@ -57,17 +57,38 @@ pub(super) async fn run(shard: Rc<Shard>, partition: Rc<Partition>, limits: Rc<L
                 }
                 apply_retention(&shard, &partition).await;
             }
-            Err(_) => {
+            Err(error) => {
                 progress.is_upload_clean.set(false);
                 sweep::note_failure(&shard, &progress);
                 // The next attempt first tests the store, which needs no read from the disk.
                 shard.tiering.access.checked.borrow_mut().take_if(|(_, problem)| problem.is_none());
                 shard.world.sleep(backoff).await;
                 backoff = (backoff * 2).min(RETRY_BACKOFF.end);
+                if let TieringError::LocalRead { offset, .. } = error {
+                    until_readable(&shard, &partition, offset).await;
+                }
             }
         }
     }
     progress.is_uploading.set(false);
+}
+
+/// Waits until a damaged offset has been repaired or deleted, because each attempt would upload the
+/// records before it again.
+async fn until_readable(shard: &Shard, partition: &Partition, offset: i64) {
+    let limit = ReadLimit { max_bytes: READ_BYTES, end: Offset::MAX, at_least_one: true };
+    let is_due = || {
+        Tiers::of(shard, partition)
+            .and_then(|it| it.next_upload())
+            .is_some_and(|it| it.0.contains(&offset))
+    };
+    while !partition.has_resigned()
+        && !shard.is_stopping()
+        && is_due()
+        && partition.log.read(Offset::new(offset).unwrap_or_default(), limit).await.is_err()
+    {
+        shard.world.sleep(RETRY_BACKOFF.end).await;
+    }
 }
 
 /// Uploads and commits one remote segment. Returns false if none is due.
@@ -188,8 +209,24 @@ impl<'a> Upload<'a> {
         limits: &Limits,
         bytes_max: u64,
     ) -> Result<(), TieringError> {
-        let end = self.index.segment.name.end;
         let mut pending = VecDeque::new();
+        let outcome = self.put_parts(limits, bytes_max, &mut pending).await;
+        if outcome.is_err() && !self.shard.is_stopping() {
+            // No sweep deletes them until an attempt succeeds. Without an index they are of no use.
+            while finish_parts(&mut pending, 0).await.is_err() {}
+            let keys = (0..self.index.segment.parts).map(|it| self.key.data(it).to_string());
+            let _left_to_a_sweep = self.shard.tiering.delete(keys.collect()).await;
+        }
+        outcome
+    }
+
+    async fn put_parts(
+        &mut self,
+        limits: &Limits,
+        bytes_max: u64,
+        pending: &mut VecDeque<OneshotReceiver<Result<(), ObjectError>>>,
+    ) -> Result<(), TieringError> {
+        let end = self.index.segment.name.end;
         while self.next < end {
             let left = |this: &Self| bytes_max.saturating_sub(this.index.segment.bytes);
             let memory = limits.upload_memory.acquire(left(self).min(PART_BYTES)).await;
@@ -206,15 +243,14 @@ impl<'a> Upload<'a> {
             self.index.segment.parts += 1;
             let (tiering, (done, outcome)) = (Rc::clone(&self.shard.tiering), oneshot());
             self.shard.world.spawn(TaskClass::Background, async move {
-                // The receiver is gone if another part has failed.
+                // The receiver is gone if the broker is stopping.
                 let _unused = done.send(tiering.put(&key, pieces).await);
                 drop(memory);
             });
             pending.push_back(outcome);
-            finish_parts(&mut pending, (limits.upload_memory.total() / PART_BYTES) as usize)
-                .await?;
+            finish_parts(pending, (limits.upload_memory.total() / PART_BYTES) as usize).await?;
         }
-        finish_parts(&mut pending, 0).await
+        finish_parts(pending, 0).await
     }
 
     /// Reads the next block, which is at `position` in the current data object. It is empty only if

@@ -20,7 +20,7 @@ mod scrub;
 /// Subcommands of `corelog tier`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TierCommand {
-    /// Rebuild a lost cluster in a new one: topics, schemas, groups, users, ACLs, quotas and settings.
+    /// Rebuild a lost cluster in a new one: topics, schemas, groups, users, ACLs and settings.
     #[command(after_help = "\
 Start the new cluster with the lost cluster's --object-storage first, and run this as a super user. The
 new cluster takes over the objects, so the old one must never run again. The command prints which offsets

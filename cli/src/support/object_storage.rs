@@ -51,18 +51,24 @@ pub(crate) fn open_for_broker(url: &str, dir: &Path) -> Result<ObjectStore, CliE
     Ok(store)
 }
 
-/// Writes, reads, lists and deletes a small object, as a broker must be able to.
+/// Writes, reads, lists and deletes small objects, as a broker must be able to.
 pub(crate) async fn probe(world: &World, store: &ObjectStore) -> Result<(), ObjectError> {
-    let key = format!("probe/{:016x}", world.random());
-    store.put(world, &key, vec![key.clone().into()]).await?;
-    let read = store.get_range(world, &key, 1..1_000).await;
-    let listed = store.list(world, "probe", None).await;
-    store.delete(world, vec![key.clone()]).await?;
-    listed?;
-    if read? != key.as_bytes()[1..] {
-        return Err(ObjectError::Permanent("a ranged read returned the wrong bytes".to_owned()));
+    let directory = format!("probe/{:016x}", world.random());
+    let keys = ["a", "b", "c"].map(|name| format!("{directory}/{name}"));
+    for key in keys.iter().rev() {
+        store.put(world, key, vec![key.clone().into()]).await?;
     }
-    Ok(())
+    let read = store.get_range(world, &keys[0], 1..1_000).await;
+    let listed = store.list(world, &directory, Some(&keys[0])).await;
+    store.delete(world, keys.to_vec()).await?;
+    let problem = if read? != keys[0].as_bytes()[1..] {
+        "a ranged read returned the wrong bytes"
+    } else if !listed?.iter().map(|it| &it.key).eq(&keys[1..]) {
+        "a listing did not show the objects that were just written"
+    } else {
+        return Ok(());
+    };
+    Err(ObjectError::Permanent(problem.to_owned()))
 }
 
 /// Lists all objects below `directory`.

@@ -177,7 +177,29 @@ async fn check_all(world: &World, store: &ObjectStore) -> Result<Report, CliErro
     progress.clear();
     report.counts.partitions = partitions.len() as u64;
     for object in listing.iter().filter(|it| !used.contains(&it.key)) {
-        report.note(format!("{} has no index: its upload is incomplete", object.key));
+        report.note(format!("{} has no usable index, and cannot be read", object.key));
+    }
+    for (before, next) in gaps(listing.iter().map(|it| it.key.as_str())) {
+        let why = "no segment has the offsets before this one";
+        report.add_offsets_finding((Path::new(next.0), 0), (before, next.1), why);
     }
     Ok(report)
+}
+
+/// For each gap in a remote log: its first offset, and the key and the base of the index after it.
+fn gaps<'a>(sorted_keys: impl Iterator<Item = &'a str>) -> Vec<(i64, (&'a str, i64))> {
+    let indexes = sorted_keys.filter(|it| it.starts_with("topics/") && it.ends_with(".index"));
+    let ranges = indexes.filter_map(|key| {
+        // A topic id may contain hyphens, and the generation has ten digits.
+        let (log, name) = key.split_at_checked(key.rfind('/')? + 12)?;
+        let mut offsets = name.split('-').map(|it| it.parse::<i64>().ok());
+        Some((key, log, offsets.next()??, offsets.next()??))
+    });
+    let (mut gaps, mut reached) = (Vec::new(), None);
+    for (key, log, base, end) in ranges {
+        let before = reached.filter(|(known, _)| *known == log).map_or(base, |it| it.1);
+        gaps.extend((before < base).then_some((before, (key, base))));
+        reached = Some((log, end.max(before)));
+    }
+    gaps
 }

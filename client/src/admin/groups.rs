@@ -149,8 +149,22 @@ impl Admin {
         group: &str,
         offsets: &[GroupOffset],
     ) -> Result<(), ClientError> {
+        self.set_group_offsets_with(group, offsets, &[]).await
+    }
+
+    /// Like [`Self::set_group_offsets`], with the metadata of each offset.
+    pub(crate) async fn set_group_offsets_with(
+        &self,
+        group: &str,
+        offsets: &[GroupOffset],
+        metadata: &[&str],
+    ) -> Result<(), ClientError> {
         let attempt = async || {
-            self.group_coordinator(group).await?.kafka()?.set_group_offsets(group, offsets).await
+            self.group_coordinator(group)
+                .await?
+                .kafka()?
+                .set_group_offsets(group, offsets, metadata)
+                .await
         };
         self.retry_on_coordinator_errors(attempt).await
     }

@@ -28,6 +28,11 @@ impl Admin {
         Ok(())
     }
 
+    /// Makes the cluster publish its claim on its object store.
+    pub(crate) async fn claim_store(&self) -> Result<(), ClientError> {
+        self.peer().await?.restore_tiered_topic(&[]).await
+    }
+
     /// Sends one of the controller commands that a restore consists of.
     pub(crate) async fn send_restore_command(&self, command: &Command) -> Result<(), ClientError> {
         let mut bytes = Vec::new();

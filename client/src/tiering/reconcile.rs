@@ -81,7 +81,8 @@ pub async fn reconcile(
     leader_epoch = stored.keys().map(|it| it.leader_epoch).fold(leader_epoch, Ord::max);
     let generations = stored.keys().map(|it| it.generation).chain([described.generation()]);
     let generation = generations.fold(known.generation(), Ord::max);
-    let start = match mutation::on(Bug::CheckpointStartIgnored) {
+    let is_discarded = described.generation() < known.generation();
+    let start = match is_discarded || mutation::on(Bug::CheckpointStartIgnored) {
         true => known.start(),
         false => known.start().max(described.start()),
     };

@@ -3,31 +3,24 @@
 //! The settings and ACLs come before the topics, so that no record is ever readable without them,
 //! and the users come last, so that no client is admitted before its group has its offsets.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use futures_util::{StreamExt, stream};
-use inspect::tiering::TieringQuery;
 use metadata::control::Command;
-use metadata::remote::TieringCommand;
-use metadata::remote::backup::{Backup, OffsetBackup};
+use metadata::remote::{RestoredTopic, TieringCommand};
 use protocol::{PartitionIndex, TopicId, TopicPartition, formats};
 use runtime::{ObjectError, ObjectStore};
 use security::backup_key::BackupKey;
 
 use super::{ReadError, StoreReader};
-use crate::{Admin, ClientError, Cluster, GroupOffset};
+use crate::{Admin, ClientError, Cluster, ErrorCode};
 
+mod groups;
+mod leaders;
 mod settings;
 mod source;
 mod topics;
-
-/// How many groups are restored at a time.
-const CONCURRENT_GROUPS: usize = 16;
-/// How long to wait for leaders if none of them finishes a partition and one reports an error.
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// What to restore.
 #[derive(Debug, Clone, Default)]
@@ -54,6 +47,8 @@ pub enum RestoreEvent {
     Examined(usize, usize),
     /// The leaders have yet to recover this many partitions.
     Recovering(usize),
+    /// A leader has failed with this error, and tries again.
+    Retrying(String),
 }
 
 /// What a restore has done, or what a dry run would do.
@@ -61,6 +56,8 @@ pub enum RestoreEvent {
 pub struct RestoreReport {
     /// The id of the lost cluster.
     pub cluster_id: String,
+    /// When its settings were last backed up, in Unix milliseconds.
+    pub backup_ms: i64,
     /// When the lost cluster was last active, in Unix milliseconds.
     pub last_active_ms: i64,
     /// The partitions of the restored topics.
@@ -128,13 +125,15 @@ struct Restore<'a> {
     store: StoreReader<'a>,
     options: &'a RestoreOptions,
     on_event: &'a dyn Fn(RestoreEvent),
+    /// The id of the new cluster.
+    own_id: String,
     report: RestoreReport,
 }
 
 /// Restores from `store` into `cluster`, whose brokers must use the same store. Needs a super user.
 ///
 /// # Errors
-/// See [`RestoreError`]. What fails for one topic, group or setting is reported as left out instead.
+/// See [`RestoreError`]. What fails for one topic, group or setting is reported as left out.
 pub async fn restore(
     cluster: &Cluster,
     store: &ObjectStore,
@@ -142,32 +141,35 @@ pub async fn restore(
     on_event: &dyn Fn(RestoreEvent),
 ) -> Result<RestoreReport, RestoreError> {
     let (admin, store) = (Admin::new(cluster), StoreReader { world: cluster.world(), store });
-    let mut this = Restore { admin, store, options, on_event, report: RestoreReport::default() };
-    let own_id = this.admin.describe_cluster().await?.cluster_id.unwrap_or_default();
-    if this.admin.formats().await?.is_none_or(|it| it.level < formats::REMOTE_MANIFESTS) {
+    let own_id = admin.describe_cluster().await?.cluster_id.unwrap_or_default();
+    if admin.formats().await?.is_none_or(|it| it.level < formats::REMOTE_MANIFESTS) {
         let message = "the new cluster uses an older format level; run 'corelog cluster finalize'";
         return Err(RestoreError::Options(message.to_owned()));
     }
-    let mut source = this.find_source(&own_id).await?;
-    let settings = this.read_settings(&source)?;
-    let mut topics = this.find_topics(&source).await?;
-    if this.take_over(&source, &topics, &own_id).await? {
+    let mut this =
+        Restore { admin, store, options, on_event, own_id, report: RestoreReport::default() };
+    let (mut source, mut settings, mut topics) = this.survey().await?;
+    this.check_same_store().await?;
+    let (rivals, has_waited) = this.until_stopped(&source, &topics).await?;
+    if has_waited {
         // The lost cluster may have stopped only during the first reads.
-        source = this.find_source(&own_id).await?;
-        topics = this.find_topics(&source).await?;
+        (source, settings, topics) = this.survey().await?;
     }
-    let planned = this.plan_topics(&source, topics).await?;
+    if !topics.is_empty() && !options.dry_run {
+        this.take_over(&rivals).await?;
+    }
+    let existing = this.admin.list_topics().await?.iter().map(|it| it.id).collect();
+    let planned = this.plan_topics(&source, topics, &existing).await?;
     this.restore_settings(&settings).await?;
-    let existing: BTreeSet<TopicId> =
-        this.admin.list_topics().await?.iter().map(|it| it.id).collect();
+    let mut ends = groups::Ends::new();
     for topic in planned {
-        let is_restored = existing.contains(&topic.restored.id);
-        this.create_topic(topic, is_restored).await?;
+        this.create_topic(topic, &existing, &mut ends).await?;
     }
     if !options.dry_run {
         this.until_recovered().await?;
     }
-    this.restore_groups(&source.backups).await;
+    this.compare_with_leaders().await?;
+    this.restore_groups(&source.backups, &ends).await;
     this.restore_users(settings).await?;
     Ok(this.report)
 }
@@ -189,119 +191,72 @@ impl Restore<'_> {
         }
     }
 
+    /// Starts a new report. Returns the backups, their settings and the topics that can be created.
+    async fn survey(
+        &mut self,
+    ) -> Result<(source::Source, settings::Settings, Vec<topics::FoundTopic>), RestoreError> {
+        self.report = RestoreReport::default();
+        let source = self.find_source().await?;
+        let (settings, mut topics) = (self.read_settings(&source)?, Vec::new());
+        for topic in self.find_topics(&source).await? {
+            if self.is_valid(topic.without_offsets(self.options.replication_factor)).await? {
+                topics.push(topic);
+            }
+        }
+        Ok((source, settings, topics))
+    }
+
+    async fn is_valid(&mut self, topic: RestoredTopic) -> Result<bool, RestoreError> {
+        let name = topic.name.clone();
+        let validate = Command::Tiering(TieringCommand::ValidateRestore(topic));
+        let outcome = self.admin.send_restore_command(&validate).await;
+        self.topic_succeeded(&name, outcome)
+    }
+
+    fn topic_succeeded(
+        &mut self,
+        name: &str,
+        outcome: Result<(), ClientError>,
+    ) -> Result<bool, RestoreError> {
+        let has_succeeded = match outcome {
+            Err(ClientError::Rejected { code: code @ ErrorCode::TopicAlreadyExists, .. }) => {
+                self.report.left_out.push(format!(
+                    "topic {name}: another topic has this name ({code}); if a client has created \
+                     it, stop the client, delete that topic and repeat the command"
+                ));
+                false
+            }
+            outcome => self.succeeded(&format!("topic {name}"), outcome)?,
+        };
+        self.report.failed_topics += usize::from(!has_succeeded);
+        Ok(has_succeeded)
+    }
+
     async fn create_topic(
         &mut self,
         topic: topics::PlannedTopic,
-        is_restored: bool,
+        existing: &BTreeSet<TopicId>,
+        ends: &mut groups::Ends,
     ) -> Result<(), RestoreError> {
-        let topics::PlannedTopic { restored, offsets, left_out } = topic;
-        let what = format!("topic {}", restored.name);
-        let validate = Command::Tiering(TieringCommand::ValidateRestore(restored.clone()));
-        let mut outcome = self.admin.send_restore_command(&validate).await;
-        if outcome.is_ok() && !self.options.dry_run {
-            outcome = self.admin.restore_tiered_topic(restored).await;
+        let topics::PlannedTopic { restored, offsets, old_ends, left_out } = topic;
+        let (name, is_restored) = (restored.name.clone(), existing.contains(&restored.id));
+        let has_succeeded = if self.options.dry_run {
+            self.is_valid(restored).await?
+        } else {
+            let outcome = self.admin.restore_tiered_topic(restored).await;
+            self.topic_succeeded(&name, outcome)?
+        };
+        if has_succeeded {
+            self.report
+                .notes
+                .extend(is_restored.then(|| format!("topic {name} is already restored")));
+            self.report.topics += 1;
+            ends.extend(offsets.iter().map(|it| it.partition).zip(old_ends));
+            self.report.partitions.extend(offsets);
+            self.report.left_out.extend(left_out);
         }
-        if !self.succeeded(&what, outcome)? {
-            self.report.failed_topics += 1;
-            return Ok(());
-        }
-        self.report.notes.extend(is_restored.then(|| format!("{what} is already restored")));
-        self.report.topics += 1;
-        self.report.partitions.extend(offsets);
-        self.report.left_out.extend(left_out);
         Ok(())
     }
-
-    /// Waits until the leaders have recovered the restored partitions from the store.
-    async fn until_recovered(&mut self) -> Result<(), RestoreError> {
-        let world = self.store.world;
-        let names: BTreeSet<&str> = self.report.partitions.iter().map(|it| &*it.topic).collect();
-        let query = TieringQuery { topic: None, problems_only: true };
-        let (mut fewest, mut progressed_at) = (usize::MAX, world.now());
-        loop {
-            let (mut pending, mut error) = (BTreeSet::new(), None);
-            for (broker, report) in self.admin.inspect_all(&query, Duration::from_secs(10)).await? {
-                let Ok(report) = report else {
-                    error = Some(format!("broker {broker} does not respond"));
-                    continue;
-                };
-                error = report.store_problem.map(|it| format!("broker {broker}: {it}")).or(error);
-                for it in report.recovering.into_iter().filter(|it| names.contains(&*it.topic)) {
-                    error = it.error.or(error);
-                    pending.insert((it.topic, it.partition));
-                }
-            }
-            if pending.is_empty() {
-                return Ok(());
-            }
-            (self.on_event)(RestoreEvent::Recovering(pending.len()));
-            if pending.len() < fewest || error.is_none() {
-                (fewest, progressed_at) = (pending.len(), world.now());
-            }
-            if let Some(error) =
-                error.filter(|_| world.now().since(progressed_at) >= RECOVERY_TIMEOUT)
-            {
-                let count = pending.len();
-                let message = format!(
-                    "{count} partitions are still offline, and their leaders keep trying: {error}"
-                );
-                self.report.left_out.push(message);
-                return Ok(());
-            }
-            world.sleep(POLL_INTERVAL).await;
-        }
-    }
-
-    /// Commits the offsets that the groups do not have yet.
-    async fn restore_groups(&mut self, backups: &[Backup]) {
-        let restored: BTreeMap<_, _> =
-            self.report.partitions.iter().map(|it| (it.partition, it)).collect();
-        let mut groups: BTreeMap<&str, BTreeMap<TopicPartition, OffsetBackup>> = BTreeMap::new();
-        for group in backups.iter().flat_map(|it| &it.groups) {
-            for offset in group.offsets.iter().filter(|it| restored.contains_key(&it.partition)) {
-                let known = groups.entry(&group.id).or_default().entry(offset.partition);
-                let known = known.or_insert(*offset);
-                if offset.commit_ms > known.commit_ms {
-                    *known = *offset;
-                }
-            }
-        }
-        let offset = |it: &OffsetBackup| GroupOffset {
-            topic: restored[&it.partition].topic.clone(),
-            partition: it.partition.index.get(),
-            // New records get the missing offsets, and the group must not skip them.
-            offset: it.offset.min(restored[&it.partition].offsets.end),
-        };
-        let (admin, mut failures) = (&self.admin, Vec::new());
-        let commits = groups.iter().filter(|_| !self.options.dry_run).map(async |(group, offsets)| {
-            let outcome = commit_new(admin, group, offsets.values().map(offset).collect()).await;
-            outcome.err().map(|error| {
-                format!("the offsets of group {group}: {error}; stop its consumers and repeat the command")
-            })
-        });
-        let mut commits = stream::iter(commits).buffered(CONCURRENT_GROUPS);
-        while let Some(failure) = commits.next().await {
-            failures.extend(failure);
-        }
-        drop(commits);
-        self.report.groups = groups.len() - failures.len();
-        self.report.left_out.extend(failures);
-    }
-}
-
-async fn commit_new(
-    admin: &Admin,
-    group: &str,
-    mut offsets: Vec<GroupOffset>,
-) -> Result<(), ClientError> {
-    let committed = admin.group_offsets(group).await?;
-    let committed: BTreeSet<_> = committed.iter().map(|it| (&it.topic, it.partition)).collect();
-    offsets.retain(|it| !committed.contains(&(&it.topic, it.partition)));
-    // The offsets of one request must fit into one batch of the offsets topic.
-    for offsets in offsets.chunks(1_000) {
-        admin.set_group_offsets(group, offsets).await?;
-    }
-    Ok(())
 }
 
 fn partitions_of(topic: TopicId) -> impl Iterator<Item = TopicPartition> {

@@ -122,6 +122,10 @@ impl Draft<'_> {
             after.eligible.iter().all(|broker| !after.in_sync.contains(broker)),
             "eligible leader replicas must be outside the ISR (KIP-966): {after:?}"
         );
+        let is_clean = |it| before.in_sync.contains(&it) || before.eligible.contains(&it);
+        if !after.leader.is_none_or(is_clean) {
+            self.require_snapshot(id);
+        }
         self.add_record(Record::Partition(after));
     }
 }

@@ -33,7 +33,7 @@ impl Draft<'_> {
             if let Some(record) = self.elect_most_complete(id, &reports, now_ms) {
                 self.extend_markers(id, record.leader_epoch);
                 self.keep_deletions(id, &reports);
-                self.require_recovery(id, &reports);
+                self.require_recovery(id);
                 self.add_record(Record::Partition(record));
                 if let Some(topic) = self.image.topic(id.topic) {
                     // The new leader may be all that a reassignment was waiting for.
@@ -43,17 +43,13 @@ impl Draft<'_> {
         }
     }
 
-    /// Makes the first leader compare the partition with the object store: always if it is tiered,
-    /// and if it is compacted and no replica has any record.
-    fn require_recovery(&mut self, partition: TopicPartition, reports: &[&LogEnd]) {
-        let is_empty = reports.iter().all(|it| it.end == 0 && it.is_intact);
-        let source = self.recovery_source(partition.topic).filter(|source| match source {
-            Namespace::Tiered => self.image.formats() >= formats::REMOTE_MANIFESTS,
-            Namespace::Snapshots => is_empty && self.image.store_claim().is_some(),
-        });
-        if source.is_some() {
+    /// Makes the first leader compare a tiered or compacted partition with the object store.
+    fn require_recovery(&mut self, partition: TopicPartition) {
+        let source = self.recovery_source(partition.topic);
+        if source == Some(Namespace::Tiered) && self.image.formats() >= formats::REMOTE_MANIFESTS {
             self.add_record(Record::RecoveryPending { partition, source });
         }
+        self.require_snapshot(partition);
     }
 
     /// Stores the log start offsets that some replica has not reached, because the most complete

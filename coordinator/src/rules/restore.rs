@@ -6,7 +6,7 @@ use metadata::image::ConfigMap;
 use metadata::record::{PartitionRecord, Record, Resource};
 use metadata::recovery::{awaits_log_ends, waiting_epoch};
 use metadata::remote::objects::Namespace;
-use metadata::remote::{RemoteLog, RestoredPartition, RestoredTopic};
+use metadata::remote::{OFFSET_MAX, RemoteLog, RestoredPartition, RestoredTopic};
 use metadata::topic_name;
 use protocol::formats::{FORMATS, REMOTE_MANIFESTS};
 use protocol::{BrokerId, PartitionIndex, TopicId, TopicPartition};
@@ -18,7 +18,6 @@ use super::{CommandError, Draft, PARTITIONS_PER_REQUEST};
 // The values of a restored topic come from the object store. These limits keep later arithmetic on
 // them from overflowing, which would stop a controller or a broker at every start.
 const RESTORED_EPOCH_MAX: i32 = 1 << 30;
-const RESTORED_OFFSET_MAX: i64 = 1 << 62;
 const RESTORED_SEGMENT_BYTES_MAX: u64 = 1 << 33;
 const RESTORED_PARTS_MAX: u32 = 1 << 10;
 
@@ -94,6 +93,15 @@ impl Draft<'_> {
         }
     }
 
+    /// Makes a leader that may lack committed records read the partition's snapshot first. It would
+    /// otherwise replace the only copy of those records.
+    pub(super) fn require_snapshot(&mut self, partition: TopicPartition) {
+        let source = self.recovery_source(partition.topic);
+        if source == Some(Namespace::Snapshots) && self.image.store_claim().is_some() {
+            self.add_record(Record::RecoveryPending { partition, source });
+        }
+    }
+
     pub(super) fn partition_count_of(&self, id: TopicId) -> usize {
         self.image.topic(id).map_or(0, |it| it.partitions.len())
     }
@@ -142,7 +150,8 @@ impl Draft<'_> {
         // The remote logs come first, so that no leader starts at offset 0.
         for (index, restored) in added().take(replicas.len()) {
             let partition = TopicPartition { topic: topic.id, index };
-            if source == Some(Namespace::Tiered) {
+            // A topic that was tiered earlier needs its generation, in case it is tiered again.
+            if source == Some(Namespace::Tiered) || restored.generation > 0 {
                 let (generation, start) = (restored.generation, restored.start);
                 self.add_record(Record::RemoteLogAdvanced { partition, generation, start });
                 for &segment in &restored.segments {
@@ -175,9 +184,9 @@ fn is_consistent(partition: &RestoredPartition) -> bool {
 
 fn is_in_range(partition: &RestoredPartition) -> bool {
     partition.leader_epoch.get() <= RESTORED_EPOCH_MAX
-        && partition.start <= RESTORED_OFFSET_MAX
+        && partition.start <= OFFSET_MAX
         && partition.segments.iter().all(|segment| {
-            segment.name.end <= RESTORED_OFFSET_MAX
+            segment.name.end <= OFFSET_MAX
                 && segment.bytes <= RESTORED_SEGMENT_BYTES_MAX
                 && segment.parts <= RESTORED_PARTS_MAX
         })

@@ -72,8 +72,12 @@ fn an_old_majority_that_returns_discards_its_history() {
             for level in 1..30 {
                 client.decide(feature("abandoned", level)).await;
             }
+            assert!(recover(&quorum, 3, apply(None)).await.unwrap_err().contains("quorum works"));
+            quorum.kill(3);
+            quorum.isolate(3, true);
             recover(&quorum, 3, apply(None)).await.unwrap();
             quorum.kill(3);
+            quorum.isolate(3, false);
             // Coordinators 1 and 2 still run, with a leader and a longer log.
             quorum.start(3);
             world.sleep(Duration::from_secs(3)).await;
@@ -101,6 +105,7 @@ fn the_newer_of_directory_and_backup_is_used() {
                 quorum.kill(3);
             }
         }
+        [1, 2].into_iter().for_each(|id| quorum.kill(id));
         let cluster_id = recover(&quorum, 3, RecoveryOptions::default()).await.unwrap().cluster_id;
         for (image, expected) in images.iter().zip([(false, 2), (false, 2), (true, 3)]) {
             quorum.kill(3);

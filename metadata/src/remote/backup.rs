@@ -17,6 +17,9 @@ pub const CLUSTERS_DIRECTORY: &str = "clusters";
 /// The maximum size of a backup object, in bytes.
 pub const BACKUP_BYTES_MAX: u64 = 512 << 20;
 
+/// The maximum number of groups in a backup.
+pub const BACKUP_GROUPS_MAX: usize = crate::fields::ITEMS_MAX;
+
 const BACKUP_MAGIC: [u8; 8] = *b"CORELOGB";
 
 /// The key of a broker's backup.
@@ -142,7 +145,7 @@ pub struct GroupBackup {
 }
 
 /// A committed offset in a [`Backup`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OffsetBackup {
     /// The partition.
     pub partition: TopicPartition,
@@ -150,13 +153,26 @@ pub struct OffsetBackup {
     pub offset: i64,
     /// When the offset was committed, in Unix milliseconds.
     pub commit_ms: i64,
+    /// The text that the consumer committed with the offset. Stored only together with
+    /// [`Backup::settings`].
+    pub metadata: String,
+}
+
+impl Field for OffsetBackup {
+    fn put(&self, out: &mut Vec<u8>) {
+        (self.partition, self.offset, self.commit_ms).put(out);
+    }
+
+    fn take(fields: &mut Fields<'_>, name: &'static str) -> Result<Self, DecodeError> {
+        let (partition, offset, commit_ms) = fields.take(name)?;
+        Ok(Self { partition, offset, commit_ms, metadata: String::new() })
+    }
 }
 
 encoded! {
     TopicBackup { id, name, replication_factor, configs, partitions }
     PartitionBackup { leader_epoch, generation, start, next }
     GroupBackup { id, offsets }
-    OffsetBackup { partition, offset, commit_ms }
 }
 
 impl Backup {
@@ -169,7 +185,10 @@ impl Backup {
             self.topics.put(out);
             self.high_watermarks.put(out);
             self.groups.put(out);
-            self.settings.iter().for_each(|it| it.put(out));
+            if let Some(settings) = &self.settings {
+                settings.put(out);
+                self.groups.iter().flat_map(|it| &it.offsets).for_each(|it| it.metadata.put(out));
+            }
         })
     }
 
@@ -179,7 +198,7 @@ impl Backup {
     /// Fails if the object is corrupt or has a newer version.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (version, mut fields) = open_versions(BACKUP_MAGIC, 2, bytes)?;
-        let backup = Self {
+        let mut backup = Self {
             taken_ms: fields.take("time")?,
             interval_ms: fields.take("interval")?,
             metadata_version: fields.take("metadata version")?,
@@ -190,6 +209,11 @@ impl Backup {
             groups: fields.take("groups")?,
             settings: (version > 1).then(|| fields.take("settings")).transpose()?,
         };
+        for offset in
+            backup.groups.iter_mut().flat_map(|it| &mut it.offsets).filter(|_| version > 1)
+        {
+            offset.metadata = fields.take("offset metadata")?;
+        }
         fields.end()?;
         Ok(backup)
     }

@@ -4,8 +4,10 @@
 //! A checkpoint is never overwritten, because a delayed write could then replace a newer one. The
 //! last key in a partition's directory is the current checkpoint.
 
+use std::collections::BTreeMap;
+
 use protocol::crc::crc32c;
-use protocol::{LeaderEpoch, TopicPartition};
+use protocol::{LeaderEpoch, TopicId, TopicPartition};
 
 use super::RemoteLog;
 use super::objects::{Namespace, open, parse_partition, seal};
@@ -63,6 +65,24 @@ impl Checkpoint {
         crc32c(&out)
     }
 
+    /// The key of a leader's checkpoint with this `number`.
+    pub fn key(
+        &self,
+        namespace: Namespace,
+        leader_epoch: LeaderEpoch,
+        number: u64,
+    ) -> CheckpointKey {
+        CheckpointKey {
+            namespace,
+            partition: self.partition,
+            leader_epoch,
+            number,
+            cluster: crc32c(self.cluster_id.as_bytes()),
+            metadata_version: self.metadata_version,
+            digest: self.digest(namespace),
+        }
+    }
+
     /// Returns the object's bytes.
     pub fn encode(&self) -> Vec<u8> {
         seal(CHECKPOINT_MAGIC, 1, self)
@@ -74,7 +94,7 @@ impl Checkpoint {
     /// Fails if the object is corrupt, has a newer version, or belongs to another key.
     pub fn decode(key: &CheckpointKey, bytes: &[u8]) -> Result<Self, DecodeError> {
         let it: Self = open(CHECKPOINT_MAGIC, bytes)?;
-        let is_own = (it.partition, it.digest(key.namespace)) == (key.partition, key.digest);
+        let is_own = it.key(key.namespace, key.leader_epoch, key.number) == *key;
         if is_own { Ok(it) } else { Err(DecodeError::Invalid("checkpoint name")) }
     }
 }
@@ -90,6 +110,8 @@ pub struct CheckpointKey {
     pub leader_epoch: LeaderEpoch,
     /// Counts that leader's checkpoints.
     pub number: u64,
+    /// The CRC-32C of [`Checkpoint::cluster_id`].
+    pub cluster: u32,
     /// See [`Checkpoint::metadata_version`].
     pub metadata_version: i64,
     /// See [`Checkpoint::digest`].
@@ -98,9 +120,13 @@ pub struct CheckpointKey {
 
 impl std::fmt::Display for CheckpointKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { namespace, partition, leader_epoch, number, metadata_version, digest } = self;
+        let Self { namespace, partition, leader_epoch, number, cluster, metadata_version, digest } =
+            self;
         let (directory, epoch) = (namespace.checkpoints_of(*partition), leader_epoch.get());
-        write!(f, "{directory}/{epoch:010}-{number:010}-{metadata_version}-{digest:08x}")
+        write!(
+            f,
+            "{directory}/{epoch:010}-{number:010}-{cluster:08x}-{metadata_version}-{digest:08x}"
+        )
     }
 }
 
@@ -114,9 +140,24 @@ impl CheckpointKey {
             partition,
             leader_epoch: LeaderEpoch::new(fields.next()?.parse().ok()?)?,
             number: fields.next()?.parse().ok()?,
+            cluster: u32::from_str_radix(fields.next()?, 16).ok()?,
             metadata_version: fields.next()?.parse().ok()?,
             digest: u32::from_str_radix(fields.next()?, 16).ok()?,
         };
         (parsed.to_string() == key).then_some(parsed)
     }
+}
+
+/// For each topic, the checkpoint among `keys` that the cluster wrote from its newest metadata. The
+/// versions of two clusters cannot be compared, and a restored topic has checkpoints of both.
+pub fn newest_of_cluster<'a>(
+    cluster_id: &str,
+    keys: impl IntoIterator<Item = &'a CheckpointKey>,
+) -> BTreeMap<TopicId, CheckpointKey> {
+    let (cluster, mut newest) = (crc32c(cluster_id.as_bytes()), BTreeMap::new());
+    for key in keys.into_iter().filter(|it| it.cluster == cluster) {
+        let known = newest.entry(key.partition.topic).or_insert(*key);
+        *known = std::cmp::max_by_key(*known, *key, |it| it.metadata_version);
+    }
+    newest
 }

@@ -31,8 +31,8 @@ pub enum TieringCommand {
     FinishRecovery(TopicPartition, LeaderEpoch, Option<RemoteLog>),
     /// Replace the cluster's claim by the second value, if it equals the first.
     Claim(Option<StoreClaim>, StoreClaim),
-    /// Set configs, raise epochs and add partitions that a quorum recovery has lost. Ignored once all partitions
-    /// of the topic have had a leader again.
+    /// Set configs, raise epochs and add partitions that a quorum recovery has lost. Ignored once
+    /// all partitions of the topic have had a leader again.
     RollForward(RestoredTopic),
     /// Check whether a topic can be restored, without changing anything.
     ValidateRestore(RestoredTopic),

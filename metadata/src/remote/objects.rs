@@ -4,7 +4,7 @@
 use protocol::crc::crc32c;
 use protocol::{LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
 
-use super::{RemoteSegment, SegmentName};
+use super::{OFFSET_MAX, RemoteSegment, SegmentName};
 use crate::fields::{DecodeError, Field, Fields};
 
 /// The maximum size of an index object, a manifest or a checkpoint, in bytes.
@@ -156,7 +156,7 @@ impl ObjectKey {
             number => Part::Data(number.parse().ok()?),
         };
         let parsed = Self { namespace, partition, segment, part };
-        (parsed.to_string() == key).then_some(parsed)
+        (segment.end <= OFFSET_MAX && parsed.to_string() == key).then_some(parsed)
     }
 }
 

@@ -165,16 +165,12 @@ fn manifests_and_checkpoints_round_trip_only_under_their_own_keys() {
         log,
     };
     for namespace in Namespace::ALL {
-        let (partition, leader_epoch, digest) =
-            (partition(), LeaderEpoch::ZERO, checkpoint.digest(namespace));
-        let key = CheckpointKey {
-            namespace,
-            partition,
-            leader_epoch,
-            number: 9,
-            metadata_version: 4,
-            digest,
-        };
+        let key = checkpoint.key(namespace, LeaderEpoch::ZERO, 9);
+        let digest = key.digest;
+        let other =
+            Checkpoint { cluster_id: "d".into(), metadata_version: 5, ..checkpoint.clone() };
+        let keys = [key, other.key(namespace, LeaderEpoch::ZERO, 0)];
+        assert!(checkpoint::newest_of_cluster("c", &keys).into_values().eq([key]));
         assert_eq!(CheckpointKey::parse(&key.to_string()), Some(key));
         assert!(key.to_string() < CheckpointKey { number: 10, ..key }.to_string());
         assert_eq!(Checkpoint::decode(&key, &checkpoint.encode()).as_ref(), Ok(&checkpoint));

@@ -7,7 +7,8 @@ use crate::error_code::ErrorCode;
 crate::message! {
     /// One step of a restore.
     struct RestoreTieredTopicRequest<'a> {
-        /// A controller command, encoded as between nodes.
+        /// A controller command, encoded as between nodes. If empty, the cluster only claims its
+        /// object store.
         command: &'a [u8], in 0..;
     }
 

@@ -83,7 +83,9 @@ impl Bucket {
         let _installed = rustls::crypto::ring::default_provider().install_default();
         let client =
             client(provider, bucket).map_err(|error| OpenError::Client(Box::new(error)))?;
-        Ok(Self { executor: Executor::start()?, provider, client, prefix })
+        // TLS and request signing take one core for a few hundred megabytes a second.
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        Ok(Self { executor: Executor::start((cores / 4).clamp(1, 8))?, provider, client, prefix })
     }
 
     fn path(&self, key: &str) -> Path {
@@ -133,12 +135,21 @@ impl ObjectBackend for Bucket {
                 Some(after) => client.list_with_offset(Some(&directory), after),
                 None => client.list(Some(&directory)),
             };
+            // Some tools create an empty object for each directory. No object of a cluster is
+            // empty.
+            let objects = objects.try_filter(|object| std::future::ready(object.size > 0));
             let page = objects.take(LIST_PAGE_OBJECTS).map_ok(|object| {
                 let key: &str = object.location.as_ref();
                 let key = key.strip_prefix(&prefix).unwrap_or(key).to_owned();
                 ObjectInfo { key, bytes: object.size }
             });
-            page.try_collect().await.map_err(|error| classify(provider, &error))
+            let page: Vec<ObjectInfo> =
+                page.try_collect().await.map_err(|error| classify(provider, &error))?;
+            if !page.is_sorted_by(|before, next| before.key < next.key) {
+                let message = "the object store does not list keys in order, as a cluster needs";
+                return Err(ObjectError::Permanent(message.to_owned()));
+            }
+            Ok(page)
         })
     }
 
@@ -194,6 +205,10 @@ fn classify(provider: Provider, error: &Error) -> ObjectError {
             _,
         )
         | (_, Error::PermissionDenied { .. } | Error::Unauthenticated { .. }) => permanent(&denied),
+        (_, Error::InvalidPath { source }) => permanent(&format!(
+            "remove the object with this invalid key: {}",
+            shorten(&source.to_string())
+        )),
         (_, Error::NotFound { .. }) => ObjectError::NotFound,
         _ if text.contains("/latest/api/token") => ObjectError::Retriable(
             "no credentials were found: AWS_ACCESS_KEY_ID is not set, and the instance metadata \

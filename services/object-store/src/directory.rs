@@ -3,7 +3,7 @@
 //! An object is written under a temporary name, synced and renamed, and then every directory above
 //! it is synced. The root is never created: it may be a mount point that is not mounted.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
@@ -127,26 +127,27 @@ fn unless_missing<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
 /// Adds the objects below `directory`, which ends with a slash, until the page is full.
 fn walk(root: &Path, directory: &str, after: &str, page: &mut Vec<ObjectInfo>) -> io::Result<()> {
     let Some(entries) = unless_missing(fs::read_dir(root.join(directory)))? else { return Ok(()) };
-    let mut keys = BTreeMap::new();
+    let (mut files, mut directories) = (BTreeSet::new(), BTreeSet::new());
     for entry in entries {
         let entry = entry?;
         let Ok(name) = entry.file_name().into_string() else { continue };
-        let is_directory = entry.file_type()?.is_dir();
-        let name = if is_directory { &name } else { name.strip_suffix(TEMPORARY).unwrap_or(&name) };
-        keys.insert(
-            format!("{directory}{name}{}", if is_directory { "/" } else { "" }),
-            is_directory,
-        );
+        let key = format!("{directory}{}", name.strip_suffix(TEMPORARY).unwrap_or(&name));
+        if entry.file_type()?.is_dir() {
+            directories.insert(format!("{directory}{name}/"));
+        } else if *key > *after && files.insert(key) && files.len() > LIST_PAGE_OBJECTS {
+            files.pop_last();
+        }
     }
-    for (key, is_directory) in keys {
+    for key in files.union(&directories) {
+        let is_directory = key.ends_with('/');
         if page.len() == LIST_PAGE_OBJECTS {
             break;
         }
-        if is_directory && (*key > *after || after.starts_with(&key)) {
-            walk(root, &key, after, page)?;
-        } else if !is_directory && *key > *after {
-            let bytes = unless_missing(fs::metadata(root.join(&key)))?.map_or(0, |it| it.len());
-            page.push(ObjectInfo { key, bytes });
+        if is_directory && (**key > *after || after.starts_with(key)) {
+            walk(root, key, after, page)?;
+        } else if !is_directory {
+            let bytes = unless_missing(fs::metadata(root.join(key)))?.map_or(0, |it| it.len());
+            page.push(ObjectInfo { key: key.clone(), bytes });
         }
     }
     Ok(())

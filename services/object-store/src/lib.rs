@@ -1,9 +1,10 @@
 //! The real object stores behind [`runtime::ObjectStore`]: S3, Google Cloud Storage, Azure Blob
 //! Storage and a directory.
 //!
-//! The requests run on a thread of their own, which starts when a store is opened.
+//! The requests run on threads of their own, which start when a store is opened.
 
 use std::future::Future;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
 
 use runtime::{ObjectError, ObjectFuture, ObjectStore};
@@ -39,7 +40,7 @@ pub enum OpenError {
 pub fn open(url: &str) -> Result<ObjectStore, OpenError> {
     let url = url.trim_end_matches('/');
     if let Some(path) = url.strip_prefix("file://").filter(|path| path.starts_with('/')) {
-        let store = directory::Directory::new(Executor::start()?, path.into());
+        let store = directory::Directory::new(Executor::start(1)?, path.into());
         return Ok(ObjectStore::real(url, Arc::new(store)));
     }
     let (provider, location) = match url.split_once("://") {
@@ -56,11 +57,19 @@ pub fn open(url: &str) -> Result<ObjectStore, OpenError> {
     Ok(ObjectStore::real(url, Arc::new(bucket::Bucket::new(provider, bucket, prefix)?)))
 }
 
-/// The thread that runs a store's requests. It runs until the process exits.
-struct Executor(Handle);
+/// The threads that run a store's requests in turn. They run until the process exits.
+struct Executor {
+    threads: Vec<Handle>,
+    requests: AtomicUsize,
+}
 
 impl Executor {
-    fn start() -> std::io::Result<Self> {
+    fn start(threads: usize) -> std::io::Result<Self> {
+        let threads = (0..threads).map(|_| Self::start_thread()).collect::<Result<_, _>>()?;
+        Ok(Self { threads, requests: AtomicUsize::new(0) })
+    }
+
+    fn start_thread() -> std::io::Result<Handle> {
         let executor = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .max_blocking_threads(BLOCKING_THREADS_MAX)
@@ -74,14 +83,15 @@ impl Executor {
             }
         })?;
         is_masked.recv().map_err(std::io::Error::other)??;
-        Ok(Self(handle))
+        Ok(handle)
     }
 
     fn run<T: Send + 'static>(
         &self,
         request: impl Future<Output = Result<T, ObjectError>> + Send + 'static,
     ) -> ObjectFuture<T> {
-        let mut task = AbortOnDrop(self.0.spawn(request));
+        let turn = self.requests.fetch_add(1, Ordering::Relaxed) % self.threads.len();
+        let mut task = AbortOnDrop(self.threads[turn].spawn(request));
         Box::pin(async move {
             (&mut task.0).await.map_err(|error| ObjectError::Retriable(error.to_string()))?
         })

@@ -1,4 +1,4 @@
-//! Fuzzes what brokers read from the object store: keys, indexes, manifests, checkpoints and backups.
+//! Fuzzes what is read from the object store: keys, indexes, manifests, checkpoints and backups.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

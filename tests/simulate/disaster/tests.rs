@@ -79,6 +79,20 @@ fn the_uploaded_history_wins_after_two_unclean_elections() {
 }
 
 #[test]
+fn an_unclean_leader_loads_the_snapshot_instead_of_replacing_it() {
+    run(async |it| {
+        it.write(10).await;
+        it.site.fail(2, true);
+        it.world.sleep(Duration::from_secs(8)).await;
+        it.write(30).await;
+        it.take(Step::Wait).await;
+        it.site.fail(1, true);
+        it.world.sleep(QUIET * 2).await;
+        it.model.check_compacted(&it.site, true).await;
+    });
+}
+
+#[test]
 fn consumers_pass_the_offsets_that_the_new_leader_had_deleted_and_health_names_them() {
     run(async |it| {
         for _ in 0..8 {

@@ -40,7 +40,12 @@ pub(crate) async fn back_up(
                 let partition =
                     TopicPartition { topic: topic?, index: PartitionIndex::new(*index)? };
                 let (offset, commit_ms) = (committed.offset, committed.commit_ms);
-                Some(OffsetBackup { partition, offset, commit_ms })
+                Some(OffsetBackup {
+                    partition,
+                    offset,
+                    commit_ms,
+                    metadata: committed.metadata.to_string(),
+                })
             }));
         }
         backups.push(GroupBackup { id, offsets });

@@ -150,7 +150,8 @@ impl Partition {
         known.flatten()
     }
 
-    /// See [`crate::partitions::read::visible::VisibleLog::check_divergence`]. The result is loading while the remote tier is searched.
+    /// See [`crate::partitions::read::visible::VisibleLog::check_divergence`]. The result is
+    /// loading while the remote tier is searched.
     #[cold]
     pub(crate) fn check_divergence(
         self: &Rc<Self>,

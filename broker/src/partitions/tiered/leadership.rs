@@ -18,9 +18,9 @@ impl Shard {
     /// Returns true if `log` cannot be led in `epoch` yet. The replica's role is updated again once
     /// it can.
     ///
-    /// A log that ends before its remote tier does, or has diverged from it, is restarted at the end
-    /// of that tier. This happens after a restore, the loss of an only replica's disk, or an unclean
-    /// election.
+    /// A log that ends before its remote tier does, or has diverged from it, is restarted at the
+    /// end of that tier. This happens after a restore, the loss of an only replica's disk, or an
+    /// unclean election.
     pub(crate) fn awaits_object_store(self: &Rc<Self>, log: &Log, epoch: LeaderEpoch) -> bool {
         let (id, image) = (log.partition(), self.view.image());
         if image.pending_recovery(id).is_some() {

@@ -37,15 +37,14 @@ async fn restore(
     command: &[u8],
 ) -> Result<(), CommandError> {
     authorizer.check(Operation::Alter, ResourceType::Cluster, CLUSTER)?;
+    if command.is_empty() {
+        return check_store(request).await;
+    }
     let command = Command::decode(command).map_err(|error| invalid(&error.to_string()))?;
     let (command, names) = match command {
         Command::RestoreTieredTopic(topic) => {
             check_topic(request, &topic)?;
-            // The claim comes first, so that all brokers agree on the store.
-            let checked = ownership::check(&request.shard).await;
-            checked.map_err(|problem| {
-                CommandError::new(ErrorCode::KafkaStorageError, problem.to_string())
-            })?;
+            check_store(request).await?;
             let names = vec![topic.name.clone()];
             (Command::RestoreTieredTopic(topic), names)
         }
@@ -90,6 +89,12 @@ async fn restore(
     });
     request.audit_many(names.iter().map(String::as_str), names.iter().map(|_| &result)).await;
     result
+}
+
+/// The claim comes before any topic, so that all brokers agree on the store.
+async fn check_store(request: &Request) -> Result<(), CommandError> {
+    let checked = ownership::check(&request.shard).await;
+    checked.map_err(|problem| CommandError::new(ErrorCode::KafkaStorageError, problem.to_string()))
 }
 
 fn invalid(message: &str) -> CommandError {

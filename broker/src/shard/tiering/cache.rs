@@ -89,6 +89,7 @@ pub(crate) struct LoadFailure {
 pub(crate) struct CacheEntry {
     pub(crate) value: Cached,
     pub(crate) used_at: Nanos,
+    loaded_at: Nanos,
     /// The number of the block after the entry's last one.
     pub(crate) blocks_end: usize,
     /// The latest read reached the end of the entry, so it is evicted first.
@@ -193,6 +194,7 @@ impl RemoteCache {
         let entry = CacheEntry {
             value: Cached::Loading,
             used_at: now,
+            loaded_at: now,
             blocks_end,
             is_drained: false,
             bytes: 0,
@@ -214,7 +216,7 @@ impl RemoteCache {
 
     /// Stores the outcome of a load and wakes the waiting fetches.
     pub(crate) fn finish(&self, key: &CacheKey, now: Nanos, value: Cached) {
-        self.with(key, |entry| (entry.value, entry.used_at) = (value, now));
+        self.with(key, |entry| (entry.value, entry.used_at, entry.loaded_at) = (value, now, now));
         self.changed.notify_all();
     }
 
@@ -272,9 +274,13 @@ impl RemoteCache {
             return false;
         }
         let entries = self.entries.borrow();
-        let unused = entries.iter().filter(|(_, it)| {
-            it.is_loaded() && (it.is_drained || now.since(it.used_at) >= demand.evicts_after())
-        });
+        // The second limit keeps a client from holding the cache by reading the same bytes again.
+        let is_old = |it: &CacheEntry| {
+            now.since(it.used_at) >= demand.evicts_after()
+                || now.since(it.loaded_at) >= demand.evicts_after() * 2
+        };
+        let unused =
+            entries.iter().filter(|(_, it)| it.is_loaded() && (it.is_drained || is_old(it)));
         let oldest = unused.min_by_key(|(_, it)| (!it.is_drained, it.used_at)).map(|(key, _)| *key);
         drop(entries);
         self.failed_search.set(oldest.is_none().then_some((now, demand)));

@@ -1,6 +1,7 @@
 //! What the leader of a partition remembers about its work on the object store.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use metadata::config::TopicConfig;
@@ -14,6 +15,8 @@ use runtime::sync::Semaphore;
 pub(crate) struct LeaderProgress {
     /// Whether an upload task is running.
     pub(crate) is_uploading: Cell<bool>,
+    /// Whether a task is committing a new start.
+    pub(crate) is_expiring: Cell<bool>,
     /// Whether a housekeeping task is running.
     pub(crate) is_housekeeping: Cell<bool>,
     /// Whether the store was searched for segments between the remote log and the local one.
@@ -60,10 +63,12 @@ pub(crate) struct Checkpoints {
     pub(crate) lock: Semaphore,
     /// The number of this leader's next checkpoint; `None` until the store has been listed.
     pub(crate) next_number: Cell<Option<u64>>,
+    /// Whether the store must be listed again: after a failed write, and for a periodic check.
+    pub(crate) needs_listing: Cell<bool>,
     /// The digest and the key of the current checkpoint; `None` if that is not known.
     pub(crate) current: RefCell<Option<(u32, String)>>,
     /// The keys of the checkpoints that the current one has replaced.
-    pub(crate) obsolete: RefCell<Vec<String>>,
+    pub(crate) obsolete: RefCell<BTreeSet<String>>,
 }
 
 impl Default for Checkpoints {
@@ -71,6 +76,7 @@ impl Default for Checkpoints {
         Self {
             lock: Semaphore::new(1),
             next_number: Cell::default(),
+            needs_listing: Cell::new(true),
             current: RefCell::default(),
             obsolete: RefCell::default(),
         }
@@ -114,6 +120,9 @@ pub(crate) struct SnapshotProgress {
     pub(crate) topic: RefCell<Option<TopicState>>,
     /// Since when the partition has changed without a pause, and when the latest attempt began.
     pub(crate) attempts: Cell<Option<(Nanos, Nanos)>>,
+    /// When to check that the store still has the snapshot, if the partition does not change.
+    pub(crate) check_at: Cell<Option<Nanos>>,
+    pub(crate) is_check_due: Cell<bool>,
     /// Whether this leader has deleted the unused objects since its last failure.
     pub(crate) is_swept: Cell<bool>,
 }

@@ -66,6 +66,7 @@ pub(super) async fn run(
                 examining.get_or_init(|| Progress::steps("examining partitions", total as u64));
             if done == total { bar.clear() } else { bar.set_position(done as u64) }
         }
+        RestoreEvent::Retrying(error) => eprintln!("corelog: {error}; the leader tries again"),
         RestoreEvent::Recovering(left) => {
             let new = || (Progress::steps("loading partitions", left as u64), left);
             let (bar, total) = recovering.get_or_init(new);
@@ -96,12 +97,14 @@ fn summary(report: &RestoreReport, args: &RestoreArgs) -> String {
         let line = json!({
             "cluster": cluster_id, "topics": topics, "failed_topics": report.failed_topics,
             "groups": groups, "users": users, "acls": acls, "quotas": quotas, "settings": settings,
-            "backup_ms": report.last_active_ms, "left_out": left_out,
+            "backup_ms": report.backup_ms, "last_active_ms": report.last_active_ms,
+            "left_out": left_out,
         });
         return line.to_string();
     }
     let verb = if args.dry_run { "would restore" } else { "restored" };
-    let active = jiff::Timestamp::from_second(report.last_active_ms / 1_000).unwrap_or_default();
+    let [taken, active] = [report.backup_ms, report.last_active_ms]
+        .map(|millis| jiff::Timestamp::from_second(millis / 1_000).unwrap_or_default());
     let mut lines =
         vec![format!("{verb} {topics} topics and {groups} groups of cluster {cluster_id}")];
     if args.topics.is_empty() {
@@ -110,7 +113,8 @@ fn summary(report: &RestoreReport, args: &RestoreArgs) -> String {
         ));
     }
     lines.push(format!(
-        "The backup is from {active}. Later records that were not uploaded are missing too."
+        "The backup is from {taken}, and the cluster was last active at {active}.\n\
+         Later records that were not uploaded are missing too."
     ));
     lines.extend(left_out.iter().map(|it| format!("left out: {it}")));
     lines.join("\n")

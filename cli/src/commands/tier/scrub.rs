@@ -6,14 +6,14 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use client::tiering::{ObjectReader, ReadError, StoreReader};
+use client::tiering::{ObjectReader, ReadError, StoreReader, complete_segments};
 use client::{Admin, Cluster};
 use inspect::tiering::{RemoteLogsQuery, StoreProblem, TieringQuery};
 use metadata::Record;
-use metadata::remote::backup::replaced_directory;
+use metadata::remote::backup::{BACKUP_BYTES_MAX, Backup, backup_key, replaced_directory};
 use metadata::remote::objects::{Namespace, ObjectKey};
 use metadata::remote::{RemoteLog, RemoteSegment, segments_from};
-use protocol::{TopicId, TopicPartition};
+use protocol::{BrokerId, PartitionIndex, TopicId, TopicPartition, formats};
 use runtime::{LIST_PAGE_OBJECTS, ObjectInfo, ObjectStore};
 use serde_json::json;
 
@@ -141,12 +141,88 @@ impl Scrub<'_> {
                 self.report(
                     "orphan",
                     &key.to_string(),
-                    "expired, or left by an incomplete upload",
+                    "expired, replaced, or left by an incomplete upload; a broker deletes it",
                 )?;
             }
         }
         Ok(missing)
     }
+}
+
+impl Scrub<'_> {
+    /// Checks that the store has the backups, checkpoints and snapshots that the brokers rely on.
+    async fn check_recovery_objects(
+        &mut self,
+        admin: &Admin,
+        logs: &RemoteLogs,
+        names: &BTreeMap<TopicId, String>,
+    ) -> Result<(), CliError> {
+        let store = self.store;
+        let unreadable = |error: ReadError| {
+            CliError::Unfinished(format!("object storage {}: {error}", store.store.url()))
+        };
+        let own_id = admin.describe_cluster().await?.cluster_id.unwrap_or_default();
+        let ids: BTreeMap<&String, TopicId> = names.iter().map(|(id, name)| (name, *id)).collect();
+        let mut missing = Vec::new();
+        for (broker, report) in
+            admin.inspect_all(&TieringQuery::default(), Duration::from_secs(10)).await?
+        {
+            let report = report?;
+            if let Some(broker) = BrokerId::new(broker).filter(|_| report.has_backup) {
+                let key = backup_key(&own_id, broker);
+                match store.read(&key, BACKUP_BYTES_MAX, Backup::decode).await {
+                    Ok(_) => {}
+                    Err(error @ ReadError::Request(_)) => return Err(unreadable(error)),
+                    Err(_) => self.report(
+                        "missing",
+                        &key,
+                        &format!("no intact backup; restart broker {broker}"),
+                    )?,
+                }
+            }
+            for it in report.compacted {
+                let id = ids.get(&it.topic).zip(PartitionIndex::new(it.partition));
+                let Some(((topic, index), end)) = id.zip(it.snapshot_end_offset) else { continue };
+                let id = TopicPartition { topic: *topic, index };
+                // The leader may replace the snapshot during the first reads.
+                if snapshot_end(store, id).await.map_err(unreadable)? < end
+                    && snapshot_end(store, id).await.map_err(unreadable)? < end
+                {
+                    missing.push((id, Namespace::Snapshots.segments_of(id), "complete snapshot"));
+                }
+            }
+        }
+        if admin.formats().await?.is_some_and(|it| it.level >= formats::REMOTE_MANIFESTS) {
+            let stored = store
+                .current_checkpoints(Namespace::Tiered)
+                .await
+                .map_err(|it| failed(store.store, &it))?;
+            let lacking =
+                logs.iter().filter(|(id, log)| log.last().is_some() && !stored.contains_key(id));
+            missing.extend(
+                lacking.map(|(id, _)| (*id, Namespace::Tiered.checkpoints_of(*id), "checkpoint")),
+            );
+        }
+        let topics: BTreeSet<TopicId> = admin.list_topics().await?.iter().map(|it| it.id).collect();
+        for (id, key, what) in missing.into_iter().filter(|it| topics.contains(&it.0.topic)) {
+            let Some(name) = names.get(&id.topic) else { continue };
+            let detail =
+                format!("topic {name}, partition {} has no {what}; restart its leader", id.index);
+            self.report("missing", &key, &detail)?;
+        }
+        Ok(())
+    }
+}
+
+/// The offset up to which a restore could load a compacted partition.
+async fn snapshot_end(store: StoreReader<'_>, id: TopicPartition) -> Result<i64, ReadError> {
+    let log = match store.current_checkpoint(Namespace::Snapshots, id).await {
+        Ok(Some((_, checkpoint))) => checkpoint.log,
+        Err(error @ ReadError::Request(_)) => return Err(error),
+        Ok(None) | Err(_) => return Ok(0),
+    };
+    let usable = complete_segments(&store, id, &log).await?;
+    Ok(usable.last().map_or(log.start(), |it| it.name.end))
 }
 
 fn check_segment(
@@ -223,6 +299,7 @@ pub(super) async fn run(
             scrub.report(kind, &key.to_string(), &detail)?;
         }
     }
+    scrub.check_recovery_objects(&admin, &before, &names).await?;
     let is_new = |directory: &String| {
         after.keys().any(|it| Namespace::Tiered.segments_of(*it) == *directory)
     };

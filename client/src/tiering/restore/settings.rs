@@ -13,6 +13,7 @@ use metadata::scram::{ScramCredential, SecretBytes};
 
 use super::source::Source;
 use super::{Restore, RestoreError};
+use crate::tiering::{ObjectReader, ReadError};
 
 /// How many ACLs, quotas or users are sent in one request.
 const ITEMS_PER_REQUEST: usize = 500;
@@ -27,6 +28,8 @@ pub(super) struct Settings {
     acls: Vec<Acl>,
     credentials: Vec<(String, i8, ScramCredential)>,
     left_out: Vec<String>,
+    /// Whether the backup has secrets that another run, with the key, could restore.
+    needs_key: bool,
 }
 
 impl Settings {
@@ -64,6 +67,14 @@ impl Restore<'_> {
         if !self.options.topics.is_empty() {
             return Ok(settings);
         }
+        let is_authenticated =
+            source.newest.settings.as_ref().is_some_and(|it| !it.encrypted.is_empty());
+        if self.options.key.is_some() && !is_authenticated {
+            return Err(RestoreError::Options(
+                "the backup was written without a key, so its ACLs cannot be verified; if the lost \
+                 cluster had no backup-key-file, repeat the command without --key-file".to_owned(),
+            ));
+        }
         let Some(newest) = &source.newest.settings else {
             let why =
                 "users, ACLs, quotas and settings: the lost cluster was at an older format level";
@@ -81,6 +92,7 @@ impl Restore<'_> {
             }
             None if secrets.is_empty() => {}
             None => {
+                settings.needs_key = true;
                 settings.left_out.push(format!("{secrets}: they are encrypted; pass --key-file"));
             }
             Some(key) => {
@@ -105,6 +117,43 @@ impl Restore<'_> {
         settings: &Settings,
     ) -> Result<(), RestoreError> {
         self.report.left_out.extend(settings.left_out.iter().cloned());
+        let before = self.report.left_out.len();
+        let has_configs = !settings.configs.is_empty() || !settings.quotas.is_empty();
+        if has_configs && !self.is_done("settings").await? {
+            self.restore_configs(settings).await?;
+            self.finish("settings", self.report.left_out.len() == before && !settings.needs_key)
+                .await?;
+        }
+        if !settings.acls.is_empty() && !self.is_done("ACLs").await? {
+            self.restore_acls(&settings.acls).await?;
+            self.finish("ACLs", true).await?;
+        }
+        Ok(())
+    }
+
+    fn marker(&self, step: &str) -> String {
+        format!("restored/{}/{}-{step}", self.own_id, self.report.cluster_id)
+    }
+
+    /// Whether an earlier run has finished a step. Repeating it would undo what the operator has
+    /// changed since, and give back access that was revoked.
+    async fn is_done(&mut self, step: &str) -> Result<bool, RestoreError> {
+        match self.store.read(&self.marker(step), 1, |_| Ok(())).await {
+            Ok(()) => self.report.notes.push(format!("the {step} are already restored")),
+            Err(ReadError::Missing(_)) => return Ok(false),
+            Err(error) => return Err(error.into()),
+        }
+        Ok(true)
+    }
+
+    async fn finish(&self, step: &str, is_complete: bool) -> Result<(), RestoreError> {
+        if is_complete && !self.options.dry_run {
+            self.put_marker(&self.marker(step)).await?;
+        }
+        Ok(())
+    }
+
+    async fn restore_configs(&mut self, settings: &Settings) -> Result<(), RestoreError> {
         let mode = if self.options.dry_run { Mode::Validate } else { Mode::Apply };
         for (resource, operations) in &settings.configs {
             let (target, what) = match resource {
@@ -145,14 +194,11 @@ impl Restore<'_> {
                 self.report.quotas += quotas.iter().map(|it| it.changes.len()).sum::<usize>();
             }
         }
-        self.restore_acls(&settings.acls).await
+        Ok(())
     }
 
     /// Fails instead of leaving ACLs out, because the topics would then be open to everyone.
     async fn restore_acls(&mut self, acls: &[Acl]) -> Result<(), RestoreError> {
-        if acls.is_empty() {
-            return Ok(());
-        }
         // Tests the permission, and whether the cluster has an authorizer, also in a dry run.
         let probe = self.admin.list_acls(&metadata::acl::AclFilter::default()).await;
         probe.map_err(|error| {
@@ -170,9 +216,10 @@ impl Restore<'_> {
 
     pub(super) async fn restore_users(&mut self, settings: Settings) -> Result<(), RestoreError> {
         let mut credentials = settings.credentials;
-        if credentials.is_empty() {
+        if credentials.is_empty() || self.is_done("users").await? {
             return Ok(());
         }
+        let before = self.report.left_out.len();
         let existing = self.admin.list_users().await?;
         let users: BTreeSet<String> = credentials.iter().map(|it| it.0.clone()).collect();
         let kept = users.iter().filter(|it| existing.contains_key(*it));
@@ -186,6 +233,6 @@ impl Restore<'_> {
             let outcome = self.admin.send_restore_command(&Command::AlterScram(alter)).await;
             self.succeeded("some users", outcome)?;
         }
-        Ok(())
+        self.finish("users", self.report.left_out.len() == before).await
     }
 }

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use inspect::tiering::TieringQuery;
 use metadata::remote::backup::{BACKUP_BYTES_MAX, Backup, CLUSTERS_DIRECTORY, replaced_directory};
 use metadata::remote::ownership::CLAIM_INTERVAL_MS_MAX;
 use protocol::TopicId;
 
 use super::topics::FoundTopic;
 use super::{Restore, RestoreError, RestoreEvent};
-use crate::tiering::{ObjectReader, ReadError};
+use crate::tiering::{ObjectReader, ReadError, StoreReader};
 
 /// The backups of each cluster, by cluster id.
 type Backups = BTreeMap<String, Vec<Backup>>;
@@ -25,11 +26,18 @@ pub(super) struct Source {
 }
 
 impl Restore<'_> {
-    /// Starts the report anew.
-    pub(super) async fn find_source(&mut self, own_id: &str) -> Result<Source, RestoreError> {
+    pub(super) async fn find_source(&mut self) -> Result<Source, RestoreError> {
         let (mut others, corrupt) = self.read_backups().await?;
-        let id = choose_cluster(&others, own_id, self.options.from_cluster.as_deref())?;
-        if id == own_id && self.options.topics.is_empty() {
+        let named = self.options.from_cluster.as_deref();
+        // Another cluster's backup must not be restored because the intended one is corrupt.
+        let is_needed = |id: &String| named.map_or(*id != self.own_id, |it| it == id);
+        if let Some((_, error)) =
+            corrupt.iter().find(|it| is_needed(&it.0) && !others.contains_key(&it.0))
+        {
+            return Err(error.clone().into());
+        }
+        let id = choose_cluster(&others, &self.own_id, named)?;
+        if id == self.own_id && self.options.topics.is_empty() {
             return Err(RestoreError::Options(format!(
                 "the backup is of this cluster, {id}; restore it into a new cluster, without the \
                  old cluster-id"
@@ -45,7 +53,7 @@ impl Restore<'_> {
             .map(|id| format!("the offsets of the groups on broker {id}, which has no backup"));
         self.report.left_out = corrupt.chain(absent).collect();
         self.report.last_active_ms = self.last_activity(&id, &backups).await?.0;
-        self.report.cluster_id = id;
+        (self.report.cluster_id, self.report.backup_ms) = (id, newest.taken_ms);
         Ok(Source { newest, backups, others })
     }
 
@@ -82,15 +90,35 @@ impl Restore<'_> {
         Ok((all.map(|it| it.0).max().unwrap_or(0), interval_ms * 2 + 2_000))
     }
 
-    /// Stops every other cluster that has one of `topics` from changing the store, because two
-    /// clusters with the same topic would delete each other's objects. Fails if one still runs.
-    /// Returns whether it had to wait.
-    pub(super) async fn take_over(
+    /// Fails unless the brokers use the store that this restore reads. A dry run changes nothing,
+    /// so it can only compare the URLs.
+    pub(super) async fn check_same_store(&mut self) -> Result<(), RestoreError> {
+        let url = self.store.store.url();
+        if self.options.dry_run {
+            let query = TieringQuery { topic: None, problems_only: true };
+            let reports = self.admin.inspect_all(&query, Duration::from_secs(10)).await?;
+            let mut urls = reports.into_iter().filter_map(|(_, it)| it.ok()?.object_storage);
+            self.report.notes.extend(urls.find(|it| it != url).map(|it| {
+                format!("the brokers use {it}; the real run fails unless that is the same store as {url}")
+            }));
+            return Ok(());
+        }
+        self.admin.claim_store().await?;
+        if self.store.claims(&self.own_id).await?.is_empty() {
+            return Err(RestoreError::Options(format!(
+                "the brokers do not use the object store {url}; start them with it"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Makes sure that every other cluster that has one of `topics` has stopped. Returns their ids,
+    /// and whether it had to wait.
+    pub(super) async fn until_stopped(
         &mut self,
         source: &Source,
         topics: &[FoundTopic],
-        own_id: &str,
-    ) -> Result<bool, RestoreError> {
+    ) -> Result<(Vec<String>, bool), RestoreError> {
         let ids: BTreeSet<TopicId> = topics.iter().map(|it| it.backup.id).collect();
         let shares =
             |all: &[Backup]| all.iter().flat_map(|it| &it.topics).any(|it| ids.contains(&it.id));
@@ -98,7 +126,7 @@ impl Restore<'_> {
         let source_id = self.report.cluster_id.clone();
         let (world, mut rivals, mut wait_ms) = (self.store.world, Vec::new(), 0);
         for (id, backups) in
-            others.chain([(&source_id, &source.backups)]).filter(|it| it.0 != own_id)
+            others.chain([(&source_id, &source.backups)]).filter(|it| *it.0 != self.own_id)
         {
             let (active_ms, timeout_ms) = self.last_activity(id, backups).await?;
             let idle_ms = world.wall_ms().saturating_sub(active_ms).max(0);
@@ -112,7 +140,7 @@ impl Restore<'_> {
             rivals.push((id, active_ms));
         }
         if self.options.dry_run {
-            return Ok(false);
+            return Ok((Vec::new(), false));
         }
         if wait_ms > 0 {
             let wait = Duration::from_millis(wait_ms.unsigned_abs());
@@ -126,13 +154,22 @@ impl Restore<'_> {
                 }
             }
         }
-        for (id, _) in rivals {
-            let key = format!("{}/by-{own_id}", replaced_directory(id));
-            let put =
-                async || self.store.store.put(world, &key, vec![own_id.to_owned().into()]).await;
-            self.store.retry(put).await?;
+        Ok((rivals.into_iter().map(|it| it.0.clone()).collect(), wait_ms > 0))
+    }
+
+    /// Stops the `rivals` from changing the store, because two clusters with the same topic would
+    /// delete each other's objects.
+    pub(super) async fn take_over(&self, rivals: &[String]) -> Result<(), RestoreError> {
+        for id in rivals {
+            self.put_marker(&format!("{}/by-{}", replaced_directory(id), self.own_id)).await?;
         }
-        Ok(wait_ms > 0)
+        Ok(())
+    }
+
+    pub(super) async fn put_marker(&self, key: &str) -> Result<(), RestoreError> {
+        let StoreReader { world, store } = self.store;
+        let put = async || store.put(world, key, vec![self.own_id.clone().into()]).await;
+        Ok(self.store.retry(put).await?)
     }
 }
 

@@ -6,11 +6,11 @@ use std::ops::Range;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use metadata::config::{REMOTE_STORAGE_ENABLE, is_set};
-use metadata::recovery::generation;
+use metadata::recovery::{LEADER_EPOCH_STEP, generation};
 use metadata::remote::backup::{PartitionBackup, TopicBackup, missing_offsets};
-use metadata::remote::checkpoint::{Checkpoint, CheckpointKey};
+use metadata::remote::checkpoint::{Checkpoint, newest_of_cluster};
 use metadata::remote::objects::{Namespace, ObjectKey};
-use metadata::remote::{RemoteLog, RestoredPartition, RestoredTopic};
+use metadata::remote::{RemoteLog, RemoteSegment, RestoredPartition, RestoredTopic};
 use protocol::{LeaderEpoch, TopicId, TopicPartition};
 
 use super::source::Source;
@@ -27,12 +27,16 @@ pub(super) struct FoundTopic {
     pub(super) backup: TopicBackup,
     /// The version of the metadata that describes it.
     version: i64,
+    /// Whether it has checkpoints of remote logs.
+    was_tiered: bool,
 }
 
 /// A topic to create, and what its leaders will find in the store.
 pub(super) struct PlannedTopic {
     pub(super) restored: RestoredTopic,
     pub(super) offsets: Vec<RestoredOffsets>,
+    /// See [`super::groups::Ends`].
+    pub(super) old_ends: Vec<i64>,
     pub(super) left_out: Vec<String>,
 }
 
@@ -40,11 +44,25 @@ pub(super) struct PlannedTopic {
 struct Examined {
     restored: RestoredPartition,
     offsets: Range<i64>,
+    /// The end of the segments that have no records of a restored cluster.
+    old_end: i64,
     /// The offsets that were in the store and no longer are.
     lost: Vec<Range<i64>>,
 }
 
 impl FoundTopic {
+    /// The topic with empty partitions, for a check that needs no objects.
+    pub(super) fn without_offsets(&self, replication_factor: Option<i16>) -> RestoredTopic {
+        let backup = &self.backup;
+        RestoredTopic {
+            id: backup.id,
+            name: backup.name.clone(),
+            replication_factor: replication_factor.unwrap_or(backup.replication_factor),
+            configs: backup.configs.clone(),
+            partitions: vec![RestoredPartition::default(); backup.partitions.len()],
+        }
+    }
+
     fn grow_to(&mut self, partitions: usize) {
         let new =
             PartitionBackup { leader_epoch: LeaderEpoch::ZERO, generation: 0, start: 0, next: 0 };
@@ -62,7 +80,7 @@ impl FoundTopic {
             configs: topic.configs,
             partitions: known.map(|it| it.backup.partitions).unwrap_or_default(),
         };
-        let mut found = Self { backup, version };
+        let mut found = Self { backup, version, was_tiered: false };
         found.grow_to(topic.partitions as usize);
         found
     }
@@ -79,26 +97,30 @@ impl Restore<'_> {
             .newest
             .topics
             .iter()
-            .map(|it| (it.id, FoundTopic { backup: it.clone(), version }));
+            .map(|it| (it.id, FoundTopic { backup: it.clone(), version, was_tiered: false }));
         let mut topics: BTreeMap<TopicId, FoundTopic> = known.collect();
-        let (mut newest, mut stored) = (BTreeMap::<TopicId, CheckpointKey>::new(), BTreeSet::new());
+        let mut keys = Vec::new();
         for namespace in Namespace::ALL {
-            for (partition, key) in self.store.current_checkpoints(namespace).await? {
-                let known = newest.entry(partition.topic).or_insert(key);
-                *known = std::cmp::max_by_key(*known, key, |it| it.metadata_version);
-                stored.insert(partition);
-            }
+            keys.extend(self.store.current_checkpoints(namespace).await?.into_values());
         }
+        let mut stored: BTreeSet<_> = keys.iter().map(|it| it.partition).collect();
         let mut unknown = BTreeMap::new();
-        for (id, key) in &newest {
+        for (id, key) in &newest_of_cluster(&self.report.cluster_id, &keys) {
             if key.metadata_version <= version && topics.contains_key(id) {
                 continue;
             }
             let checkpoint = match self.store.checkpoint(key).await {
                 Ok(checkpoint) if checkpoint.cluster_id == self.report.cluster_id => checkpoint,
                 Err(error @ ReadError::Request(_)) => return Err(error.into()),
-                Err(error @ ReadError::Corrupt(..)) if !topics.contains_key(id) => {
-                    unknown.insert(*id, format!("the topic with id {id}: {error}"));
+                // With the older settings of the backup, the topic could delete its records.
+                Err(error @ ReadError::Corrupt(..)) => {
+                    match topics.remove(id).map(|it| it.backup.name) {
+                        Some(name) if self.options.topics.contains(&name) => {
+                            return Err(error.into());
+                        }
+                        Some(name) => unknown.insert(*id, format!("topic {name}: {error}")),
+                        None => unknown.insert(*id, format!("the topic with id {id}: {error}")),
+                    };
                     continue;
                 }
                 Ok(_) | Err(_) => continue,
@@ -109,6 +131,10 @@ impl Restore<'_> {
             if key.metadata_version > version || may_be_lost && self.options.topics.contains(&name)
             {
                 let updated = FoundTopic::update(topics.remove(id), checkpoint);
+                if may_be_lost && self.report.cluster_id == self.own_id {
+                    // The cluster's present topic of that name is not what the operator asks for.
+                    topics.retain(|_, it| it.backup.name != name || it.version < version);
+                }
                 topics.insert(*id, updated);
             } else if may_be_lost {
                 let hint = format!("to restore it, repeat the command with --topic {name}");
@@ -128,7 +154,11 @@ impl Restore<'_> {
             self.store.for_each(Namespace::Tiered.segments(), note).await?;
         }
         let foreign = source.others.values().flatten().flat_map(|it| &it.topics).map(|it| it.id);
-        let explained: BTreeSet<TopicId> = foreign.chain(newest.into_keys()).collect();
+        let explained: BTreeSet<TopicId> =
+            foreign.chain(keys.iter().map(|it| it.partition.topic)).collect();
+        for key in keys.iter().filter(|it| it.namespace == Namespace::Tiered) {
+            topics.entry(key.partition.topic).and_modify(|it| it.was_tiered = true);
+        }
         for TopicPartition { topic: id, index } in stored {
             match topics.get_mut(&id) {
                 Some(topic) => topic.grow_to(index.get().unsigned_abs() as usize + 1),
@@ -161,19 +191,20 @@ impl Restore<'_> {
     }
 
     pub(super) async fn plan_topics(
-        &self,
+        &mut self,
         source: &Source,
         topics: Vec<FoundTopic>,
+        existing: &BTreeSet<TopicId>,
     ) -> Result<Vec<PlannedTopic>, RestoreError> {
         let mut written = BTreeMap::new();
         for &(partition, offset) in source.backups.iter().flat_map(|it| &it.high_watermarks) {
             let known = written.entry(partition).or_insert(offset);
             *known = offset.max(*known);
         }
-        let all = topics.iter().flat_map(|FoundTopic { backup, .. }| {
-            partitions_of(backup.id)
-                .zip(&backup.partitions)
-                .map(move |(id, known)| (backup, id, known))
+        let all = topics.iter().flat_map(|topic| {
+            partitions_of(topic.backup.id)
+                .zip(&topic.backup.partitions)
+                .map(move |(id, known)| (topic, id, known))
         });
         let (done, total) =
             (Cell::new(0), topics.iter().map(|it| it.backup.partitions.len()).sum());
@@ -181,15 +212,24 @@ impl Restore<'_> {
             let examined = self.examine(topic, id, known).await;
             done.set(done.get() + 1);
             (self.on_event)(RestoreEvent::Examined(done.get(), total));
-            examined
+            match examined {
+                Err(error @ ReadError::Request(_)) => Err(error),
+                examined => Ok(examined),
+            }
         };
         let examined =
             stream::iter(all.collect::<Vec<_>>()).map(examine).buffered(CONCURRENT_PARTITIONS);
-        let mut examined = examined.try_collect::<Vec<Examined>>().await?.into_iter();
+        let mut examined = examined.try_collect::<Vec<_>>().await?.into_iter();
         let plan = |FoundTopic { backup, .. }: FoundTopic| {
             let TopicBackup { id, name, replication_factor, configs, partitions } = backup;
             let (mut restored, mut all, mut left_out) = (Vec::new(), Vec::new(), Vec::new());
-            for (partition, it) in partitions_of(id).zip(examined.by_ref().take(partitions.len())) {
+            let own: Vec<_> = examined.by_ref().take(partitions.len()).collect();
+            let own = own.into_iter().collect::<Result<Vec<_>, _>>();
+            let own = own.map_err(|error| format!("topic {name}: {error}"))?;
+            let end =
+                |it: &Examined| if existing.contains(&id) { it.old_end } else { it.offsets.end };
+            let old_ends = own.iter().map(end).collect();
+            for (partition, it) in partitions_of(id).zip(own) {
                 let Examined { offsets, mut lost, .. } = it;
                 let place = format!("partition {} of topic {name}", partition.index);
                 let holes = lost
@@ -215,20 +255,39 @@ impl Restore<'_> {
             let replication_factor = self.options.replication_factor.unwrap_or(replication_factor);
             let restored =
                 RestoredTopic { id, name, replication_factor, configs, partitions: restored };
-            PlannedTopic { restored, offsets: all, left_out }
+            Ok(PlannedTopic { restored, offsets: all, old_ends, left_out })
         };
-        Ok(topics.into_iter().map(plan).collect())
+        let (mut planned, outcomes) =
+            (Vec::new(), topics.into_iter().map(plan).collect::<Vec<_>>());
+        for outcome in outcomes {
+            match outcome {
+                Ok(topic) => planned.push(topic),
+                Err(why) => {
+                    self.report.failed_topics += 1;
+                    self.report.left_out.push(why);
+                }
+            }
+        }
+        Ok(planned)
     }
 
     async fn examine(
         &self,
-        topic: &TopicBackup,
+        FoundTopic { backup: topic, was_tiered, .. }: &FoundTopic,
         id: TopicPartition,
         known: &PartitionBackup,
     ) -> Result<Examined, ReadError> {
         let restored =
             RestoredPartition { leader_epoch: known.leader_epoch, ..RestoredPartition::default() };
-        let mut it = Examined { restored, offsets: 0..0, lost: Vec::new() };
+        let mut it = Examined { restored, offsets: 0..0, old_end: 0, lost: Vec::new() };
+        let old_end = |segments: &[RemoteSegment], start| {
+            let limit = known.leader_epoch.get().saturating_add(LEADER_EPOCH_STEP);
+            segments
+                .iter()
+                .take_while(|it| it.last_epoch <= limit)
+                .last()
+                .map_or(start, |it| it.name.end)
+        };
         if is_set(&topic.configs, REMOTE_STORAGE_ENABLE) {
             let found =
                 reconcile(&self.store, id, &RemoteLog::empty(known.generation, known.start))
@@ -243,12 +302,29 @@ impl Restore<'_> {
             );
             it.restored.leader_epoch = known.leader_epoch.max(found.leader_epoch);
             (it.restored.generation, it.restored.start) = (found.generation, start);
-        } else if is_compacted(&topic.configs)
+            it.old_end = old_end(segments, start);
+            return Ok(it);
+        }
+        // The offsets begin again, so a discarded remote log must never be taken for the topic's.
+        let mut discarded = (known.generation > 0).then_some(known.generation);
+        if *was_tiered
+            && let Some((key, checkpoint)) =
+                self.store.current_checkpoint(Namespace::Tiered, id).await?
+        {
+            let generation = checkpoint.log.generation();
+            let is_live = generation >= known.generation
+                && is_set(&checkpoint.topic.configs, REMOTE_STORAGE_ENABLE);
+            discarded = (!is_live).then_some(generation.max(known.generation));
+            it.restored.leader_epoch = known.leader_epoch.max(key.leader_epoch);
+        }
+        it.restored.generation = discarded.map_or(0, |it| it.saturating_add(1));
+        if is_compacted(&topic.configs)
             && let Some((key, Checkpoint { log, .. })) =
                 self.store.current_checkpoint(Namespace::Snapshots, id).await?
         {
-            it.restored.leader_epoch = known.leader_epoch.max(key.leader_epoch);
+            it.restored.leader_epoch = it.restored.leader_epoch.max(key.leader_epoch);
             let usable = complete_segments(&self.store, id, &log).await?;
+            it.old_end = old_end(usable, log.start());
             it.offsets = log.start()..usable.last().map_or(log.start(), |it| it.name.end);
             it.lost.extend((it.offsets.end < log.next()).then_some(it.offsets.end..log.next()));
         }

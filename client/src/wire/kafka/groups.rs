@@ -146,8 +146,12 @@ impl KafkaConnection {
         &self,
         group: &str,
         offsets: &[GroupOffset],
+        metadata: &[&str],
     ) -> Result<(), ClientError> {
-        let topics = commit_topics(offsets);
+        let mut topics = commit_topics(offsets);
+        for (partition, text) in topics.iter_mut().flat_map(|it| &mut it.partitions).zip(metadata) {
+            partition.committed_metadata = Some(text);
+        }
         let request = OffsetCommitRequest { group_id: group, topics, ..Default::default() };
         // Use a version that identifies topics by name.
         let version = super::version_of(Api::OffsetCommit, 8);

@@ -33,6 +33,8 @@ pub(super) async fn report(
         all.object_storage = own.object_storage;
         all.store_problem = all.store_problem.or(own.store_problem);
         all.backup_error = all.backup_error.or(own.backup_error);
+        all.has_backup |= own.has_backup;
+        all.compacted.extend(own.compacted);
         all.partitions.extend(own.partitions);
         all.recovering.extend(own.recovering);
         all.failed_snapshots.extend(own.failed_snapshots);
@@ -40,6 +42,7 @@ pub(super) async fn report(
     let is_visible =
         |topic: &str| authorizer.is_allowed(Operation::Describe, ResourceType::Topic, topic);
     all.partitions.retain(|it| is_visible(&it.topic));
+    all.compacted.retain(|it| is_visible(&it.topic));
     all.recovering.retain(|it| is_visible(&it.topic));
     all.failed_snapshots.retain(|it| is_visible(&it.topic));
     all.partitions.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
@@ -49,7 +52,7 @@ pub(super) async fn report(
 /// The report holds topic ids but no names.
 pub(super) async fn remote_logs(
     request: &Request,
-    _authorizer: &Authorizer,
+    authorizer: &Authorizer,
     query: RemoteLogsQuery,
 ) -> Result<RemoteLogsReport, CommandError> {
     let image = request.shard.view.image();
@@ -57,6 +60,12 @@ pub(super) async fn remote_logs(
     let mut cursor = query.after.unwrap_or(start);
     let mut records = Vec::new();
     for (id, log) in image.remote_logs_from(TopicId::new(cursor.topic), cursor.partition) {
+        request.shard.world.yield_if_needed().await;
+        let is_visible =
+            |it: &str| authorizer.is_allowed(Operation::Describe, ResourceType::Topic, it);
+        if image.topic(id.topic).is_some_and(|it| !is_visible(&it.name)) {
+            continue;
+        }
         let (topic, partition) = (id.topic.get(), id.index.get());
         if (topic, partition) != (cursor.topic, cursor.partition) {
             cursor = RemoteLogsCursor { topic, partition, offset: -1 };

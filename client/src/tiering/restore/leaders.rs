@@ -1,0 +1,102 @@
+//! Waits for the leaders of the restored partitions, and checks what they have recovered.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use inspect::tiering::TieringQuery;
+
+use super::{Restore, RestoreError, RestoreEvent};
+
+/// How long to wait for leaders if none of them finishes a partition and one reports an error.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How many different errors are shown while waiting.
+const ERRORS_SHOWN: usize = 10;
+
+impl Restore<'_> {
+    /// Waits until the leaders have recovered the restored partitions from the store.
+    pub(super) async fn until_recovered(&mut self) -> Result<(), RestoreError> {
+        let world = self.store.world;
+        let names: BTreeSet<&str> = self.report.partitions.iter().map(|it| &*it.topic).collect();
+        let query = TieringQuery { topic: None, problems_only: true };
+        let (mut fewest, mut progressed_at, mut shown) = (usize::MAX, world.now(), BTreeSet::new());
+        loop {
+            let (mut pending, mut error) = (BTreeSet::new(), None);
+            for (broker, report) in self.admin.inspect_all(&query, QUERY_TIMEOUT).await? {
+                let Ok(report) = report else {
+                    error = Some(format!("broker {broker} does not respond"));
+                    continue;
+                };
+                error = report.store_problem.map(|it| format!("broker {broker}: {it}")).or(error);
+                for it in report.recovering.into_iter().filter(|it| names.contains(&*it.topic)) {
+                    let place = |error| {
+                        format!("partition {} of topic {}: {error}", it.partition, it.topic)
+                    };
+                    error = it.error.map(place).or(error);
+                    pending.insert((it.topic, it.partition));
+                }
+            }
+            if pending.is_empty() {
+                // A leader begins to serve shortly after its recovery has been committed.
+                world.sleep(POLL_INTERVAL).await;
+                return Ok(());
+            }
+            (self.on_event)(RestoreEvent::Recovering(pending.len()));
+            if pending.len() < fewest || error.is_none() {
+                (fewest, progressed_at) = (pending.len(), world.now());
+            }
+            if let Some(error) = error {
+                if world.now().since(progressed_at) >= RECOVERY_TIMEOUT {
+                    let count = pending.len();
+                    self.report.left_out.push(format!(
+                        "{count} partitions are still offline, and their leaders keep trying: {error}"
+                    ));
+                    return Ok(());
+                }
+                if shown.len() < ERRORS_SHOWN && shown.insert(error.clone()) {
+                    (self.on_event)(RestoreEvent::Retrying(error));
+                }
+            }
+            world.sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Corrects the report where a leader has less than the store showed. The objects have then
+    /// changed during the restore, or since an earlier one.
+    pub(super) async fn compare_with_leaders(&mut self) -> Result<(), RestoreError> {
+        let mut found = BTreeMap::new();
+        for (_, report) in self.admin.inspect_all(&TieringQuery::default(), QUERY_TIMEOUT).await? {
+            let report = report.unwrap_or_default();
+            for it in report.partitions {
+                let end = it.remote_end_offset.unwrap_or(it.start_offset);
+                let hole = it.missing_offsets.map(|it| it.start..it.end);
+                found.insert((it.topic, it.partition), (end, hole));
+            }
+            let compacted = report.compacted.into_iter();
+            found.extend(compacted.map(|it| ((it.topic, it.partition), (it.log_end_offset, None))));
+        }
+        for it in &mut self.report.partitions {
+            let index = it.partition.index.get();
+            let Some((end, hole)) = found.remove(&(it.topic.clone(), index)) else { continue };
+            let hole = hole.filter(|hole| {
+                !it.missing.iter().any(|it| it.start <= hole.start && hole.end <= it.end)
+            });
+            for range in
+                hole.into_iter().chain((end < it.offsets.end).then_some(end..it.offsets.end))
+            {
+                self.report.left_out.push(format!(
+                    "partition {index} of topic {}: offsets {}-{} lacked their objects when it was \
+                     recovered; if the store has them now, stop this cluster and restore into a new one",
+                    it.topic,
+                    range.start,
+                    range.end - 1
+                ));
+                it.missing.push(range);
+            }
+            it.missing.sort_by_key(|it| it.start);
+            it.offsets = it.offsets.start.min(end)..it.offsets.end.min(end);
+        }
+        Ok(())
+    }
+}
