@@ -233,17 +233,9 @@ fn skip_inactive_journal_sets(
 /// Takes a shared lock on the directory, so that no broker can start during the check.
 fn lock(directory: &Directory) -> Result<Option<File>, VerifyError> {
     let Some(file) = directory.open_if_exists(Path::new("lock"))? else { return Ok(None) };
-    // The kernel may close the files of a broker's io_uring instances only after it has exited.
-    for _ in 0..20 {
-        match file.try_lock_shared() {
-            Ok(()) => return Ok(Some(file)),
-            Err(TryLockError::WouldBlock) => {
-                std::thread::sleep(std::time::Duration::from_millis(100))
-            }
-            Err(TryLockError::Error(error)) => {
-                return Err(directory.unreadable(Path::new("lock"), error));
-            }
-        }
+    match file.try_lock_shared() {
+        Ok(()) => Ok(Some(file)),
+        Err(TryLockError::WouldBlock) => Err(VerifyError::InUse(directory.root.clone())),
+        Err(TryLockError::Error(error)) => Err(directory.unreadable(Path::new("lock"), error)),
     }
-    Err(VerifyError::InUse(directory.root.clone()))
 }

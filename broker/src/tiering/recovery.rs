@@ -239,6 +239,9 @@ async fn load_snapshot(
         segments.last().map_or((start, i32::MAX), |it| (it.name.end, it.last_epoch));
     let is_newer = log.epoch_at(local_end - 1).is_some_and(|it| it.get() > last_epoch);
     if end <= local_end || is_newer {
+        if log.epoch_at(end - 1).is_some_and(|it| it.get() == last_epoch) {
+            trim(shard, log, start).await?;
+        }
         return Ok(Some(RemoteLog::default()));
     }
     let mut loading = Loading { shard, log, epoch, is_trial: true };
@@ -274,6 +277,16 @@ fn failed(error: impl std::fmt::Display) -> TieringError {
     TieringError::Load(error.to_string())
 }
 
+/// Advances the log start offset, and waits until that and all records are durable.
+async fn trim(shard: &Shard, log: &Log, start: i64) -> Result<(), TieringError> {
+    let end = log.log_end_offset();
+    if let Some(last) = Offset::new(end.get() - 1) {
+        log.on_durable(last).await;
+    }
+    log.trim(Offset::new(start).unwrap_or_default().min(end)).map_err(failed)?;
+    shard.store.durable(shard.store.newest_ticket()).await.map_err(failed)
+}
+
 impl Loading<'_> {
     async fn load(&self, start: i64, segments: &[RemoteSegment]) -> Result<(), TieringError> {
         let (shard, log, id) = (self.shard, self.log, self.log.partition());
@@ -290,8 +303,7 @@ impl Loading<'_> {
         let removal = if had_records { end } else { Offset::ZERO };
         log.set_compaction_bounds(CompactionBounds { removal, superseding: end })
             .map_err(failed)?;
-        log.trim(start.min(end)).map_err(failed)?;
-        shard.store.durable(shard.store.newest_ticket()).await.map_err(failed)?;
+        trim(shard, log, start.get()).await?;
         tracing::info!(partition = %id, %end, "loaded a snapshot from the object store");
         Ok(())
     }

@@ -103,14 +103,15 @@ impl Site {
         self.failed.get().map(|it| it.0)
     }
 
-    /// Kills or isolates a broker, and then brings back the one that was down. An isolated broker
+    /// Kills or isolates a broker, and brings back the one that was down. An isolated broker
     /// still reaches the object store.
     pub(crate) fn fail(&self, broker: u8, isolates: bool) {
+        // First, because healing also restores the link between the two brokers.
+        self.heal();
         match isolates {
             true => self.sim.isolate(self.machine(broker), true),
             false => self.sim.end_process(self.machine(broker)),
         }
-        self.heal();
         self.failed.set(Some((broker, isolates)));
     }
 
