@@ -61,14 +61,14 @@ pub(crate) async fn probe(world: &World, store: &ObjectStore) -> Result<(), Obje
     let read = store.get_range(world, &keys[0], 1..1_000).await;
     let listed = store.list(world, &directory, Some(&keys[0])).await;
     store.delete(world, keys.to_vec()).await?;
-    let problem = if read? != keys[0].as_bytes()[1..] {
-        "a ranged read returned the wrong bytes"
-    } else if !listed?.iter().map(|it| &it.key).eq(&keys[1..]) {
-        "a listing did not show the objects that were just written"
-    } else {
-        return Ok(());
-    };
-    Err(ObjectError::Permanent(problem.to_owned()))
+    if read? != keys[0].as_bytes()[1..] {
+        return Err(ObjectError::Permanent("a ranged read returned the wrong bytes".to_owned()));
+    }
+    if !listed?.iter().map(|it| &it.key).eq(&keys[1..]) {
+        let message = "a listing did not show the objects that were just written";
+        return Err(ObjectError::Retriable(message.to_owned()));
+    }
+    Ok(())
 }
 
 /// Lists all objects below `directory`.

@@ -279,6 +279,9 @@ impl TieredModel {
         (self.offsets, self.is_tiered) = (offsets.clone(), status.is_some());
         let Some(status) = status else { return };
         let hole = status.missing_offsets.map_or(0..0, |it| it.start..it.end);
+        if !hole.is_empty() {
+            tracing::info!(partition = index, ?hole, "the partition has a hole");
+        }
         let committed = records.range(..status.remote_end_offset.unwrap_or(0));
         let uploaded =
             committed.filter(|(offset, _)| !hole.contains(offset) && **offset >= self.deleted.1);

@@ -79,6 +79,24 @@ fn the_uploaded_history_wins_after_two_unclean_elections() {
 }
 
 #[test]
+fn a_log_that_starts_after_the_uploaded_history_of_a_later_leader_is_discarded() {
+    run(async |it| {
+        it.fail(2).await;
+        it.fail(1).await;
+        for _ in 0..8 {
+            it.write(5).await;
+            it.world.sleep(Duration::from_secs(1)).await;
+        }
+        it.fail(2).await;
+        it.set(&[TIERING, SHORT_LOCAL_RETENTION].concat()).await;
+        it.write(10).await;
+        assert_eq!(it.settle().await.remote_end_offset, Some(10));
+        it.fail(1).await;
+        assert_eq!(it.settle().await.local_start_offset, 10);
+    });
+}
+
+#[test]
 fn an_unclean_leader_loads_the_snapshot_instead_of_replacing_it() {
     run(async |it| {
         it.write(10).await;

@@ -40,7 +40,11 @@ impl Shard {
         let uploaded = remote.last().and_then(|it| LeaderEpoch::new(it.last_epoch()));
         let is_trusted = self.tiering.compared.borrow_mut().remove(&(id, epoch))
             || mutation::on(Bug::RemoteDivergenceIgnored) && log.high_watermark().get() >= next;
-        let epochs = uploaded.zip(log.epoch_at(next - 1)).filter(|it| it.0 != it.1 && !is_trusted);
+        // A log that starts after its remote tier has diverged if it starts in an earlier epoch.
+        let offset = log.log_start_offset().get().max(next - 1);
+        let differs =
+            |(uploaded, cached): &(_, _)| cached < uploaded || cached > uploaded && offset < next;
+        let epochs = uploaded.zip(log.epoch_at(offset)).filter(|it| differs(it) && !is_trusted);
         if end >= next && epochs.is_none() {
             return false;
         }
@@ -48,9 +52,7 @@ impl Shard {
         let (shard, log) = (Rc::clone(self), log.clone());
         self.world.spawn(TaskClass::Serve, async move {
             match epochs {
-                Some((uploaded, cached))
-                    if !has_diverged(&log, next - 1, uploaded, cached).await =>
-                {
+                Some((uploaded, cached)) if !has_diverged(&log, offset, uploaded, cached).await => {
                     shard.tiering.compared.borrow_mut().insert((id, epoch));
                 }
                 _ => shard.restart_log(&log, next).await,
