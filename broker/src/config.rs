@@ -100,6 +100,8 @@ pub struct BrokerConfig {
     pub rack: Option<String>,
     /// Number of shards. Each uses one core and has its own executor, journal and cache.
     pub shards: usize,
+    /// How many of the shards hold partitions; `None` for all. The others only serve connections.
+    pub storage_shards: Option<usize>,
     /// The I/O backend. Defaults to io_uring, or to epoll where io_uring is not permitted.
     pub io: Option<IoBackend>,
     /// Cache memory across all shards, in bytes.
@@ -131,7 +133,20 @@ pub struct BrokerConfig {
     pub tuning: Tuning,
 }
 
+/// The number of storage shards that a disk with these budgets can serve; `None` if its operations
+/// are not limited. Each shard has a journal of its own, which needs about 1,500 writes a second
+/// for a latency of 1 ms, and one core handles about 100 MB a second.
+pub fn storage_shards_for(disk: DeviceLimits) -> Option<usize> {
+    let for_bandwidth = disk.bytes_per_second.map_or(0, |it| it.div_ceil(100_000_000));
+    usize::try_from(disk.iops?.div_ceil(1_500).max(for_bandwidth)).ok()
+}
+
 impl BrokerConfig {
+    /// The number of shards that hold partitions, which are the first ones.
+    pub fn storage_shards(&self) -> usize {
+        self.storage_shards.map_or(self.shards, |it| it.min(self.shards)).max(1)
+    }
+
     /// Maximum lifetime of a SASL session (`connections.max.reauth.ms`). `None` if the session
     /// lasts as long as its connection.
     pub(crate) fn reauth_max(&self) -> Option<Duration> {
@@ -283,6 +298,9 @@ pub struct FileConfig {
     pub members: Option<FileClusterTls>,
     /// Number of shards, one per core.
     pub shards: Option<usize>,
+    /// How many of the shards hold partitions. By default, as many as `disk-iops` and
+    /// `disk-bandwidth` call for, or all.
+    pub storage_shards: Option<usize>,
     /// The I/O backend: `uring`, `epoll` or `glommio`.
     pub io: Option<String>,
     /// Memory for caches, e.g. `2GiB`.

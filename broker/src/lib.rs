@@ -46,6 +46,7 @@ mod cluster {
     pub(crate) mod link;
     pub(crate) mod maintenance;
     pub(crate) mod quorum;
+    pub(crate) mod shard_assignment;
 }
 
 mod tiering;

@@ -125,7 +125,8 @@ fn progress(shard: &Shard, partition: &Partition) -> Rc<LeaderProgress> {
 }
 
 async fn run(shard: Rc<Shard>) {
-    let memory = (UPLOAD_MEMORY_BYTES / shard.count() as u64).max(upload::PART_BYTES);
+    let memory =
+        (UPLOAD_MEMORY_BYTES / shard.config.storage_shards() as u64).max(upload::PART_BYTES);
     let limits = Rc::new(Limits {
         uploads: Semaphore::new(CONCURRENT_UPLOADS),
         upload_memory: Semaphore::new(memory),
@@ -146,10 +147,10 @@ async fn run(shard: Rc<Shard>) {
                 let progress = progress(&shard, &partition);
                 let since = progress.lagging_since.get().unwrap_or(shard.world.now());
                 progress.lagging_since.set((tiers.lag_bytes() > 0).then_some(since));
-                if is_usable
-                    && tiers.next_upload().is_some()
-                    && !progress.is_uploading.replace(true)
-                {
+                if tiers.next_upload().is_none() {
+                    // Another leader may have done the upload that failed here.
+                    shard.tiering.note(partition.id, Activity::Upload, None);
+                } else if is_usable && !progress.is_uploading.replace(true) {
                     let uploads = upload::run(shard.clone(), partition.clone(), limits.clone());
                     shard.world.spawn(TaskClass::Background, uploads);
                 }
@@ -189,7 +190,7 @@ fn refresh(shard: &Shard) {
     let layers = settings::layers(shard, &image);
     let share = |name| {
         let rate = layers.number::<u64>(name).filter(|rate| *rate < i64::MAX.unsigned_abs());
-        rate.map(|rate| rate / shard.count() as u64)
+        rate.map(|rate| rate / shard.config.storage_shards() as u64)
     };
     tiering.upload_limit.rate.set(share("remote.log.manager.copy.max.bytes.per.second"));
     tiering.download_limit.rate.set(share("remote.log.manager.fetch.max.bytes.per.second"));

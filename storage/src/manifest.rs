@@ -24,6 +24,9 @@ const VERSION_WITH_SETS: u32 = 3;
 /// Manifest version for a format level above 1. Releases that predate format levels must reject
 /// this version.
 const VERSION_WITH_LEVEL: u32 = 4;
+/// The position of [`Manifest::storage_shards`] in every version. Older releases ignore the field,
+/// and write it as 0.
+const STORAGE_SHARDS_AT: usize = 508;
 
 /// The contents of a log directory's manifest file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,6 +37,9 @@ pub struct Manifest {
     pub directory: [u8; 16],
     /// Number of shard journals in the directory.
     pub shards: u32,
+    /// The logs were last distributed over this many of the first shards; 0 for all of them. Any
+    /// shard may hold logs all the same.
+    pub storage_shards: u32,
     /// The number of the current journal set (the journals of all shards). Each change of the shard
     /// count creates a new set (`docs/internals/format.md`, section 1.1).
     pub journal_set: u32,
@@ -51,6 +57,8 @@ pub struct Manifest {
 pub struct DataDir {
     /// The directory's manifest.
     pub manifest: Manifest,
+    /// Whether the directory was initialized just now.
+    pub is_new: bool,
     pub(crate) dir: PathBuf,
     _lock: DirectoryLock,
 }
@@ -142,18 +150,34 @@ impl DataDir {
         let mut directory = [0; 16];
         directory[..8].copy_from_slice(&world.random().to_le_bytes());
         directory[8..].copy_from_slice(&world.random().to_le_bytes());
+        let is_new = found.is_none();
         let manifest = match found {
             Some(manifest) => manifest,
             None => {
                 let identity = identity.clone();
                 let (formats, registration) = (formats::FIRST, 0);
-                let fresh =
-                    Manifest { identity, directory, shards, journal_set: 0, formats, registration };
+                let fresh = Manifest {
+                    identity,
+                    directory,
+                    shards,
+                    storage_shards: 0,
+                    journal_set: 0,
+                    formats,
+                    registration,
+                };
                 fresh.write(&disk, dir).await?;
                 fresh
             }
         };
-        Ok(Self { manifest, dir: dir.to_owned(), _lock: lock })
+        Ok(Self { manifest, is_new, dir: dir.to_owned(), _lock: lock })
+    }
+
+    /// Durably writes [`Self::manifest`] after a change.
+    ///
+    /// # Errors
+    /// Fails if the manifest cannot be written.
+    pub async fn write_manifest(&self, world: &World) -> Result<(), OpenError> {
+        self.manifest.write(&world.disk(), &self.dir).await
     }
 
     /// Deletes the journals that [`DataDir::set_shards`] replaced, if any. This takes about half a
@@ -311,10 +335,13 @@ impl Manifest {
         } else {
             (formats::FIRST, 0)
         };
+        let storage_shards =
+            Decoder(bytes.get(STORAGE_SHARDS_AT - 16..).unwrap_or_default()).u32()?;
         Ok(cluster.zip(BrokerId::new(broker)).map(|(cluster, broker)| Self {
             identity: DirectoryOwner { cluster, broker },
             directory,
             shards,
+            storage_shards,
             journal_set,
             formats,
             registration,
@@ -336,6 +363,8 @@ impl Manifest {
             page.put_u32(self.formats.unsigned_abs().into());
             page.put_i64(self.registration);
         }
+        page.resize(STORAGE_SHARDS_AT, 0);
+        page.put_u32(self.storage_shards);
         page.resize(PAGE_BYTES, 0);
         write_checksum(&mut page);
         page

@@ -22,7 +22,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[test]
 fn records_offsets_and_producers_survive_shard_count_changes() {
-    let mut server = Server::start(&["--shards", "2", "--memory", "64MiB"]);
+    let mut server =
+        Server::start(&["--shards", "2", "--storage-shards", "1", "--memory", "64MiB"]);
     if server.is_kafka() {
         return;
     }
@@ -35,7 +36,9 @@ fn records_offsets_and_producers_survive_shard_count_changes() {
     let producer = (ProducerId::new(9_000).unwrap(), ProducerEpoch::new(0).unwrap());
     let mut sent: Vec<Vec<u8>> = Vec::new();
     let mut kept = vec![Vec::new(); PARTITIONS as usize];
-    for (round, shards) in (0..).zip(["1", "3", "8", "2"]) {
+    for (round, (shards, storage_shards)) in
+        (0..).zip([("1", "1"), ("3", "3"), ("8", "2"), ("8", "5"), ("2", "2")])
+    {
         let mut wire = Wire::connect(server.plan.kafka).unwrap();
         // The last batch is recognized as a duplicate, and a sequence gap is detected.
         for (index, last) in (0..).zip(&sent) {
@@ -70,10 +73,16 @@ fn records_offsets_and_producers_survive_shard_count_changes() {
             assert_eq!(commit(&mut client, 8, group, id, entry), ErrorCode::None);
         }
         server.plan.arguments[1] = shards.to_owned();
+        server.plan.arguments[3] = storage_shards.to_owned();
         server.kill_and_restart();
         let log = fs::read_to_string(&server.plan.log).unwrap();
         let message = log.lines().rfind(|line| line.contains("the number of shards has changed"));
-        assert!(message.is_some_and(|it| it.contains(&format!("now={shards}"))), "{log}");
+        assert!(
+            message.is_some_and(
+                |it| it.contains(&format!("now={shards} storage_shards={storage_shards}"))
+            ),
+            "{log}"
+        );
     }
     let mut wire = Wire::connect(server.plan.kafka).unwrap();
     for (index, kept) in (0..).zip(&kept) {

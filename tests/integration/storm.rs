@@ -25,7 +25,7 @@ fn s5_connections_over_the_limit_are_closed() {
     if is_apache_kafka() {
         return;
     }
-    let config = "[limits]\nconnections-max = 60\nconnections-per-ip-max = 50\nconnections-per-second = 100000\n";
+    let config = "[limits]\nconnections-max = 60\nconnections-per-ip-max = 50\n";
     let fixture = Fixture::start_with("s5", config);
     let mut within: Vec<Wire> = (0..50).map(|_| fixture.connect()).collect();
     for wire in &mut within {
@@ -49,7 +49,7 @@ fn s5_connections_and_flushes_stay_within_a_low_open_file_limit() {
     if is_apache_kafka() {
         return;
     }
-    let config = "[limits]\nconnections-per-ip-max = 1000\nconnections-per-second = 100000\n";
+    let config = "[limits]\nconnections-per-ip-max = 1000\n";
     let mut fixture = Fixture::prepare("s5-files", config);
     fixture.plan.wrapper = vec!["prlimit".into(), "--nofile=1024:1024".into()];
     fixture.launch();
@@ -92,7 +92,7 @@ fn s5_writes_continue_after_connections_used_up_the_file_descriptors() {
     if is_apache_kafka() {
         return;
     }
-    let config = "[limits]\nconnections-max = 1000\nconnections-per-second = 100000\n";
+    let config = "[limits]\nconnections-max = 1000\n";
     let mut fixture = Fixture::prepare("s5-no-files", config);
     fixture.plan.wrapper = vec!["prlimit".into(), "--nofile=512:512".into()];
     fixture.launch();
@@ -212,7 +212,7 @@ fn s3_stalled_handshakes_do_not_block_other_clients() {
     let port = paths::free_port(&mut seeded).unwrap();
     // At most a quarter of all connections may be unauthenticated.
     let config = format!(
-        "[limits]\nconnections-max = 40000\nconnections-per-second = 100000\n\
+        "[limits]\nconnections-max = 40000\n\
          authentication-ms = 3600000\n[[listeners]]\nname = \"TLS\"\n\
          address = \"127.0.0.1:{port}\"\nprotocol = \"SSL\"\ncertificate = \"server.crt\"\nkey = \"server.key\"\n"
     );

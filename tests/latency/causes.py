@@ -131,7 +131,7 @@ def core_held(rig):
 
 @row("core-busy")
 def core_busy(rig):
-    broker = rig.broker('journal = "64MiB"\n[limits]\nconnections-per-second = 5000')
+    broker = rig.broker('journal = "64MiB"')
     rig.topic()
     connections = [Connection(broker.kafka) for _ in range(600)]
     # Find a Metadata request that takes about 0.2 ms, which is below a long poll.

@@ -52,6 +52,7 @@ fn serving() -> &'static ServingInfo {
             advertise_native: None,
             rack: Some("here".to_owned()),
             shards: 2,
+            storage_shards: None,
             io: None,
             memory_bytes: 512 << 20,
             journal_bytes: 64 << 20,

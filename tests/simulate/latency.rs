@@ -75,7 +75,6 @@ fn run<T>(setup: Setup, test: impl AsyncFnOnce(&Fixture) -> T) -> T {
     for id in 1..=setup.brokers {
         let mut config =
             BrokerConfig { shards: setup.shards, journal_bytes: 32 << 20, ..only_broker(id) };
-        config.limits.connections_per_second = 10_000;
         (setup.configure)(&mut config);
         let shards = sim.shards(machine(id.into()), setup.shards);
         sim.world(machine(id.into())).spawn(TaskClass::Serve, async move {

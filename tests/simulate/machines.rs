@@ -97,6 +97,9 @@ pub(crate) struct Machines {
     pub(crate) objects: Option<SimObjects>,
     /// Whether every second start of a broker changes its number of shards.
     pub(crate) changes_shards: bool,
+    /// Whether every start of a broker changes its number of storage shards.
+    pub(crate) changes_storage_shards: bool,
+    storage_shards: Rc<RefCell<BTreeMap<u8, usize>>>,
     /// The size of the brokers' journal files.
     pub(crate) ring_file_bytes: u64,
     /// Broker settings that replace the defaults.
@@ -123,6 +126,8 @@ impl Machines {
             write_cache: WriteCache::None,
             objects: None,
             changes_shards: true,
+            changes_storage_shards: false,
+            storage_shards: Rc::default(),
             ring_file_bytes: tiny().ring_file_bytes,
             settings: Vec::new(),
             ended: Rc::default(),
@@ -141,6 +146,18 @@ impl Machines {
         }
         *count += 1;
         *last
+    }
+
+    /// The storage shards of a broker's current start. They stay the same on a full disk.
+    fn storage_shards(&self, id: u8) -> Option<usize> {
+        let has_space =
+            self.sim.disk(ClusterNode::Broker(id).machine()).faults().capacity_bytes.is_none();
+        let mut known = self.storage_shards.borrow_mut();
+        let known = known.entry(id).or_default();
+        if self.changes_storage_shards && has_space {
+            *known = *known % SHARDS_MAX + 1;
+        }
+        Some(*known).filter(|it| *it > 0)
     }
 
     /// Makes the next start of a broker use another number of shards.
@@ -174,6 +191,7 @@ impl Machines {
                     let count = machines.next_shards(id);
                     let shards = machines.sim.shards(member.machine(), count);
                     let mut config = broker_config(id, count);
+                    config.storage_shards = machines.storage_shards(id);
                     config.object_storage =
                         machines.objects.as_ref().map(runtime::ObjectStore::simulated);
                     config.tuning.ring_file_bytes = machines.ring_file_bytes;
@@ -292,6 +310,7 @@ pub(crate) fn broker_config(id: u8, shards: usize) -> BrokerConfig {
         advertise_native: None,
         rack: None,
         shards,
+        storage_shards: None,
         io: None,
         memory_bytes: 32 << 20,
         journal_bytes: 2 << 20,

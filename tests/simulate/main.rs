@@ -11,6 +11,8 @@
 #[cfg(test)]
 mod absence;
 mod availability;
+#[cfg(test)]
+mod background;
 mod coverage;
 mod damage;
 mod disaster;
@@ -217,7 +219,7 @@ fn name_failing_seeds() {
 
 fn exit_failed(seed: u64) -> ! {
     print_line(&format!(
-        "simulate: seed {seed} FAILED; again: target/release/simulate --seed {seed}"
+        "simulate: seed {seed} FAILED; again, with the same --only: target/release/simulate --seed {seed}"
     ));
     std::process::exit(1);
 }

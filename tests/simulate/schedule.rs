@@ -65,6 +65,7 @@ async fn simulate_cluster(sim: Sim, world: World, only: String) -> Totals {
         machines.objects.as_ref().map(|it| tiering::StoreFaults::start(&world, it, sim.seed()));
     // Not drawn from `seeded`, which would change the schedules of the regression seeds.
     machines.has_authorization = sim.seed() % 8 == 6;
+    machines.changes_storage_shards = machines.changes_shards && sim.seed() % 7 == 3;
     let rotations = Rc::new(Cell::new(0));
     if machines.has_authorization {
         world.spawn(TaskClass::Serve, rotate_keys(world.clone(), Rc::downgrade(&rotations)));

@@ -78,7 +78,6 @@ DIFFERENT_VALUES = [
     ("fetch.max.bytes", "57671680 ", "16777216 ", LIMITS),
     ("group.consumer.max.size", "2147483647 ", "10000 ", MEMBERS),
     ("group.max.size", "2147483647 ", "10000 ", MEMBERS),
-    ("max.connection.creation.rate", "2147483647 ", "400 ", LIMITS),
     # These two follow the memory of the machine.
     ("max.connections", "2147483647 ", "", LIMITS),
     ("max.connections.per.ip", "2147483647 ", "", LIMITS),

@@ -16,6 +16,7 @@ use protocol::{LeaderEpoch, TopicPartition};
 use runtime::ShardId;
 use storage::LogConfig;
 
+use super::shard_assignment::{Role, ShardLoads};
 use crate::controller_client::decide::ChangeError;
 use crate::coordinators::internal_topics;
 use crate::partitions::partition::Partition;
@@ -101,12 +102,13 @@ pub(crate) struct CreatedLogs {
     pub(crate) failed: Vec<(TopicPartition, String)>,
 }
 
-/// Creates empty logs for the given replicas, each on the shard that owns the fewest partitions.
+/// Creates empty logs for the given replicas of `image`.
 ///
 /// # Errors
 /// Fails if a shard has stopped.
 pub(crate) async fn create_replica_logs(
     shard: &Rc<Shard>,
+    image: &Image,
     mut missing: BTreeSet<TopicPartition>,
 ) -> Result<CreatedLogs, ShardGone> {
     let mut created = CreatedLogs::default();
@@ -131,7 +133,7 @@ pub(crate) async fn create_replica_logs(
             ));
         }
     }
-    created.owners = assign_to_shards(shard, missing);
+    created.owners = assign_to_shards(shard, image, missing).await;
     for (owner, ids) in by_shard(shard, &created.owners) {
         let create = shard.on(owner, move |target_shard: Rc<Shard>| async move {
             target_shard.create_logs(ids).await
@@ -147,23 +149,26 @@ pub(crate) async fn create_replica_logs(
 /// overrides.
 type Configs = BTreeMap<ConfigMap, Rc<TopicConfig>>;
 
-/// Assigns each new partition to the shard that owns the fewest partitions.
-fn assign_to_shards(shard: &Shard, partitions: BTreeSet<TopicPartition>) -> Vec<PartitionOwner> {
-    let mut load = shard.view.load(shard.count());
-    partitions
-        .into_iter()
-        .filter_map(|partition| {
-            Some((partition, ShardId(u16::try_from(least_loaded(&mut load)?).ok()?)))
-        })
-        .collect()
-}
-
-/// Returns the index of the shard with the lowest partition count in `load`, and increments that
-/// count.
-pub(crate) fn least_loaded(load: &mut [usize]) -> Option<usize> {
-    let (least, count) = load.iter_mut().enumerate().min_by_key(|(_, count)| **count)?;
-    *count += 1;
-    Some(least)
+async fn assign_to_shards(
+    shard: &Shard,
+    image: &Image,
+    partitions: BTreeSet<TopicPartition>,
+) -> Vec<PartitionOwner> {
+    let role = |id: TopicPartition| {
+        let assignment = image.partition(id.topic, id.index);
+        assignment.map_or(Role::Follower, |it| Role::of(shard.node.broker_id, &it.replicas))
+    };
+    let topics = partitions.iter().map(|it| it.topic).collect();
+    let mut loads = ShardLoads::new(shard.config.storage_shards(), topics);
+    for (count, (id, owner)) in shard.view.owners().into_iter().enumerate() {
+        loads.add(owner.index(), id.topic, role(id));
+        shard.world.yield_after(count).await;
+    }
+    let assign = |id: TopicPartition| {
+        let owner = loads.assign(id.topic, role(id), shard.config.limits.partitions_max);
+        (id, ShardId(u16::try_from(owner).unwrap_or(0)))
+    };
+    shard.world.collect(partitions.into_iter().map(assign)).await
 }
 
 fn by_shard(shard: &Shard, owners: &[PartitionOwner]) -> Vec<(ShardId, Vec<TopicPartition>)> {

@@ -28,7 +28,7 @@ pub struct Limits {
     pub connections_max: usize,
     /// Maximum number of connections from one IP address, across all shards.
     pub connections_per_ip_max: usize,
-    /// Maximum number of new connections that a shard accepts per second.
+    /// Maximum number of new connections that a shard accepts per second; 0 means unlimited.
     pub connections_per_second: u32,
     /// Time without a request after which a connection is closed, in milliseconds.
     pub idle_ms: u64,
@@ -94,7 +94,7 @@ impl Default for Limits {
             connection_pending_bytes: 8 << 20,
             connections_max: 10_000,
             connections_per_ip_max: 5_000,
-            connections_per_second: 200,
+            connections_per_second: 0,
             idle_ms: 600_000,
             frame_ms: 30_000,
             authentication_ms: 10_000,

@@ -58,6 +58,10 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(12);
 const SHARD_QUEUE_CAPACITY: usize = 1 << 20;
 /// Minimum memory for data that is in the journal but not yet in a segment.
 const UNFLUSHED_MIN: u64 = 4 << 20;
+/// The cache memory of a shard that holds no partitions, at most.
+const EMPTY_STORE_BYTES: u64 = 8 << 20;
+/// Linux's default limit. A client whose connection does not fit tries again only after a second.
+const BACKLOG: u32 = 4_096;
 /// Idle time after which TCP keepalive probes start, to detect dead peers.
 const KEEPALIVE: Duration = Duration::from_secs(120);
 /// Limit on open segment files on a simulated machine.
@@ -183,7 +187,7 @@ fn run_inner(mut config: BrokerConfig, on_ready: OnReady) -> Result<(), StartErr
         shards: config.shards,
         pin: config.shards > 1,
         name: "corelog".into(),
-        pool_bytes: pool_bytes / config.shards,
+        pool_bytes: pool_bytes / config.storage_shards(),
         ..io
     };
     let opened_directory = (&directory.manifest, loss);
@@ -392,7 +396,13 @@ async fn wait_for_shutdown(shard: &Shard) -> Option<String> {
 
 /// Builds a shard's store configuration from its share of the broker's memory.
 fn store_config(context: &ShardContext, shared: &Shared) -> StoreConfig {
-    let share = shared.config.memory_bytes / context.shards as u64;
+    let (memory, storage_shards) = (shared.config.memory_bytes, shared.config.storage_shards());
+    let others = context.shards.saturating_sub(storage_shards);
+    let small = EMPTY_STORE_BYTES.min(memory / context.shards as u64);
+    let share = match context.shard.index() < storage_shards {
+        true => (memory - small * others as u64) / storage_shards as u64,
+        false => small,
+    };
     let defaults = StoreConfig::new(&shared.config.dir, context.shard);
     let journal_bytes = shared.config.journal_bytes;
     // More than half of the journal ring is unlikely to be waiting for segment writes.
@@ -405,7 +415,7 @@ fn store_config(context: &ShardContext, shared: &Shared) -> StoreConfig {
         request_bytes: shared.config.limits.request_max_bytes.into(),
         retention_interval: settings::retention_interval(&shared.config.kafka_settings),
         producers_max: shared.config.limits.producers_max,
-        open_files_max: shared.open_files / context.shards,
+        open_files_max: shared.open_files / storage_shards,
         device: shared.device.clone(),
         tuning: shared.config.tuning,
         ..defaults
@@ -490,7 +500,7 @@ impl Shard {
             let listener_state = Rc::new(listener_state);
             self.network.listener_states.borrow_mut().push(Rc::clone(&listener_state));
             let options =
-                ListenOptions { shared: true, keepalive: Some(KEEPALIVE), ..Default::default() };
+                ListenOptions { shared: true, keepalive: Some(KEEPALIVE), backlog: BACKLOG };
             let listener = self.world.listen(addr, options).await;
             let listener = Rc::new(listener.map_err(|error| error.to_string())?);
             self.network.listeners.borrow_mut().push(Rc::clone(&listener));
@@ -565,6 +575,7 @@ async fn accept_all(
             let spent = shard.world.now().since(second);
             shard.world.sleep(Duration::from_secs(1).saturating_sub(spent)).await;
         }
+        let has_tls = listener_state.identity.borrow().is_some();
         let (here, listener_state) = (Rc::clone(&shard), Rc::clone(&listener_state));
         if listener_state.wire_protocol == WireProtocol::Admin {
             shard
@@ -572,6 +583,11 @@ async fn accept_all(
                 .spawn(TaskClass::Serve, admin::serve_connection(here, stream, listener_state));
         } else {
             shard.world.spawn(TaskClass::Serve, connection::serve(here, stream, listener_state));
+        }
+        // New connections get the time that the others leave. In the backlog, no timeout runs.
+        shard.world.yield_until_idle().await;
+        if has_tls {
+            drop(shard.network.handshakes.acquire(1).await);
         }
     }
 }

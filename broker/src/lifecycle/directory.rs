@@ -7,12 +7,12 @@ use protocol::TopicPartition;
 use runtime::{FileSystem, ShardId, TaskClass, World};
 use storage::{DataDir, DirectoryOwner, OpenError, ReshardReport, StoreConfig};
 
-use crate::cluster::apply;
+use crate::cluster::shard_assignment::redistribute;
 use crate::config::{BrokerConfig, StartError};
 use crate::shard::DataLoss;
 
 /// Opens and locks the data directory of a broker of `cluster`, creating it if needed. If it was
-/// last used with a different number of shards, its logs are redistributed.
+/// last used with a different number of shards or storage shards, its logs are redistributed.
 pub(crate) async fn acquire(
     world: &World,
     config: &BrokerConfig,
@@ -33,8 +33,15 @@ async fn open(
     let mut directory = DataDir::open(world, &config.dir, &identity, shards)
         .await
         .map_err(|error| error.to_string())?;
+    let storage_shards =
+        u32::try_from(config.storage_shards()).ok().filter(|it| *it < shards).unwrap_or(0);
     let before = directory.manifest.shards;
-    let loss = if before == shards {
+    // Both numbers reach the disk with the same write of the manifest.
+    let storage_before = std::mem::replace(&mut directory.manifest.storage_shards, storage_shards);
+    let loss = if (before, storage_before) == (shards, storage_shards) {
+        DataLoss::default()
+    } else if directory.is_new {
+        directory.write_manifest(world).await.map_err(|error| error.to_string())?;
         DataLoss::default()
     } else {
         change_shards(world, config, &mut directory).await.map_err(|error| {
@@ -57,14 +64,11 @@ async fn change_shards(
         tuning: config.tuning,
         ..StoreConfig::new(&config.dir, ShardId(0))
     };
-    let mut load = vec![0; now];
-    let assign_shard = |_: TopicPartition| {
-        let owner = apply::least_loaded(&mut load);
-        owner.and_then(|owner| u32::try_from(owner).ok()).unwrap_or(0)
-    };
-    let changed = directory.set_shards(world, &store, now as u32, assign_shard).await?;
+    let storage_shards = config.storage_shards();
+    let assign = |all: &[TopicPartition]| redistribute(all, storage_shards as u32);
+    let changed = directory.set_shards(world, &store, now as u32, assign).await?;
     let ReshardReport { reports, possibly_incomplete, logs, took_ms } = changed;
-    tracing::info!(before, now, logs, took_ms, "the number of shards has changed");
+    tracing::info!(before, now, storage_shards, logs, took_ms, "the number of shards has changed");
     let mut loss = DataLoss::default();
     reports.iter().for_each(|report| loss.add(report, []));
     loss.doubtful.extend(possibly_incomplete);

@@ -83,7 +83,10 @@ pub(crate) fn complete(config: &mut BrokerConfig, serving: &ServingInfo) {
         advertised += &format!(",{}://{host}:{port}", other.name);
     }
     let limits = &config.limits;
-    let accepted = u64::from(limits.connections_per_second) * config.shards as u64;
+    let accepted = match limits.connections_per_second {
+        0 => i32::MAX,
+        each => i32::try_from(u64::from(each) * config.shards as u64).unwrap_or(i32::MAX),
+    };
     let derived = [
         ("node.id", config.broker_id.to_string()),
         ("broker.id", config.broker_id.to_string()),
@@ -192,7 +195,7 @@ pub(crate) fn compaction_limits(shard: &Shard) -> CompactionLimits {
     let key_bytes = layers.number("log.cleaner.dedupe.buffer.size").unwrap_or(u64::MAX);
     let rate = broker_key("log.cleaner.io.max.bytes.per.second");
     let rate = rate.and_then(|key| layers.broker_value(key).0?.trim().parse::<f64>().ok());
-    let shards = shard.count();
+    let shards = shard.config.storage_shards();
     CompactionLimits {
         key_bytes: (key_bytes / shards as u64).max(COMPACTION_BYTES_MIN),
         // The maximum value and non-positive values mean unlimited.

@@ -237,14 +237,8 @@ impl View {
         self.owners.borrow_mut().remove(&partition)
     }
 
-    /// Returns the number of partitions that each of the `shards` shards owns.
-    pub(crate) fn load(&self, shards: usize) -> Vec<usize> {
-        let mut load = vec![0; shards];
-        for owner in self.owners.borrow().values() {
-            if let Some(count) = load.get_mut(owner.index()) {
-                *count += 1;
-            }
-        }
-        load
+    /// Returns every partition of this broker with its shard.
+    pub(crate) fn owners(&self) -> Vec<(TopicPartition, ShardId)> {
+        self.owners.borrow().iter().map(|(id, owner)| (*id, *owner)).collect()
     }
 }

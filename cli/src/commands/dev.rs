@@ -107,7 +107,7 @@ fn coordinator_config(
         CoordinatorConfig::new(NODE_ID, &dir, listen, Quorum::alone(NODE_ID, address));
     coordinator.io = config.io;
     coordinator.settings = settings;
-    coordinator.partitions_max = config.limits.partitions_max * config.shards;
+    coordinator.partitions_max = config.limits.partitions_max * config.storage_shards();
     coordinator.any_file_system = config.any_file_system;
     coordinator.members.clone_from(&config.membership.cluster_tls);
     if let Some(members) = &coordinator.members {

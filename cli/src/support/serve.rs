@@ -65,6 +65,10 @@ pub(crate) struct ServeArgs {
     /// Number of shards, each using one core [default: the CPUs available to this process].
     #[arg(long, value_name = "COUNT")]
     shards: Option<usize>,
+    /// How many of the shards hold partitions; all serve connections [default: all, or with
+    /// --disk-iops one for each 1500].
+    #[arg(long, value_name = "COUNT", env = "CORELOG_STORAGE_SHARDS")]
+    storage_shards: Option<usize>,
     /// The I/O backend [default: uring, or epoll where io_uring is forbidden].
     #[arg(long, value_name = "uring|epoll|glommio", env = "CORELOG_IO")]
     io: Option<IoBackend>,
@@ -329,6 +333,13 @@ pub(crate) fn merge(
             "disk-iops must be at least 50, and disk-bandwidth at least 1MiB (per second)";
         return Err(CliError::Usage(message.to_owned()));
     }
+    let storage_shards = args.storage_shards.or(file.storage_shards);
+    if storage_shards.is_some_and(|it| it == 0 || it > shards) {
+        return Err(CliError::Usage(format!(
+            "--storage-shards must be from 1 to the number of shards, {shards}"
+        )));
+    }
+    let storage_shards = storage_shards.or_else(|| broker::config::storage_shards_for(disk_limits));
     let interval_ms = args.journal_interval_ms.or(file.journal_interval_ms).unwrap_or(0);
     let dir = args.dir.clone().or(file.dir).unwrap_or_else(|| PathBuf::from("./corelog-data"));
     let url = args.object_storage.as_ref().or(file.object_storage.as_ref());
@@ -349,6 +360,7 @@ pub(crate) fn merge(
         advertise_native: None,
         rack: file.rack,
         shards,
+        storage_shards,
         io,
         memory_bytes,
         journal_bytes: size(None, file.journal.as_ref(), JOURNAL_BYTES)?,
@@ -364,7 +376,7 @@ pub(crate) fn merge(
             file.limits,
             &file.explicit_limits,
             &allowance,
-            shards,
+            (shards, storage_shards.map_or(shards, |it| it.min(shards))),
             runtime::raise_open_files(),
         ),
         disk_limits,

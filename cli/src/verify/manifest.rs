@@ -7,6 +7,7 @@ use super::bytes::{BLOCK, FieldReader, crc_without, u32_at};
 use super::{Directory, Report, VerifyError};
 
 const CRC_AT: usize = 12;
+const STORAGE_SHARDS: std::ops::Range<usize> = 508..512;
 const VERSION: u32 = 2;
 /// Manifest version used when the shard count has changed, so that the journal set number is not 0.
 const VERSION_WITH_SETS: u32 = 3;
@@ -98,7 +99,15 @@ pub(super) fn read(directory: &Directory, report: &mut Report) -> Result<Manifes
         // Any value is valid for the broker epoch of the last registration.
         let _registration = fields.take(8);
     }
-    if fields.0.iter().any(|&byte| byte != 0) {
+    if u32_at(&bytes, STORAGE_SHARDS.start) > shards {
+        report.add_finding(
+            path,
+            STORAGE_SHARDS.start as u64,
+            "there are more storage shards than shards",
+        );
+    }
+    let mut rest = (BLOCK - fields.0.len()..BLOCK).filter(|at| !STORAGE_SHARDS.contains(at));
+    if rest.any(|at| bytes[at] != 0) {
         report.add_finding(
             path,
             (BLOCK - fields.0.len()) as u64,

@@ -67,6 +67,7 @@ fn broker_config() -> BrokerConfig {
         advertise_native: None,
         rack: None,
         shards: 1,
+        storage_shards: None,
         io: None,
         memory_bytes: 64 << 20,
         journal_bytes: 64 << 20,

@@ -42,9 +42,9 @@ type OldJournals = [Rc<StoreInner>];
 type SourcedLog = (usize, Log);
 
 impl DataDir {
-    /// Changes the directory to `shards` journals and assigns each log to the shard that
-    /// `shard_for` returns. Call this method before any store is opened. `config` applies to all
-    /// new shards; its shard id is ignored.
+    /// Changes the directory to `shards` journals and assigns the logs to the shards that
+    /// `assign` returns for their sorted partitions. Call this method before any store is opened.
+    /// `config` applies to all new shards; its shard id is ignored.
     ///
     /// The method recovers the old journals and copies their unflushed data. If the change fails or
     /// is interrupted, the directory keeps its old journals and can be opened with any shard count.
@@ -58,7 +58,7 @@ impl DataDir {
         world: &World,
         config: &StoreConfig,
         shards: u32,
-        mut shard_for: impl FnMut(TopicPartition) -> u32,
+        assign: impl FnOnce(&[TopicPartition]) -> Vec<u32>,
     ) -> Result<ReshardReport, OpenError> {
         init::check(config)?;
         let started = world.now();
@@ -71,12 +71,14 @@ impl DataDir {
         }
         let mut assignments: Vec<Vec<SourcedLog>> = vec![Vec::new(); shards as usize];
         let (mut possibly_incomplete, mut logs) = (Vec::new(), 0);
-        for (partition, (source, log)) in logs_of(&old_journals) {
+        let all = logs_of(&old_journals);
+        let mut owners = assign(&all.keys().copied().collect::<Vec<_>>()).into_iter();
+        for (partition, (source, log)) in all {
             if reports[source].lost_groups.is_some() {
                 possibly_incomplete.push(partition);
             }
             logs += usize::from(!log.is_being_deleted());
-            let assigned = assignments.get_mut(shard_for(partition) as usize);
+            let assigned = owners.next().and_then(|it| assignments.get_mut(it as usize));
             assigned.ok_or(OpenError::Config("there is no such shard"))?.push((source, log));
         }
         let flushed = flush_large(&old_journals, &assignments, config).await;

@@ -33,7 +33,12 @@ async fn open_all(
     let mut dir = DataDir::open(world, &config.dir, &identity(), shards).await?;
     let mut changed = None;
     if dir.manifest.shards != shards {
-        changed = Some(dir.set_shards(world, config, shards, |id| shard_of(id, shards)).await?);
+        changed = Some(
+            dir.set_shards(world, config, shards, |all| {
+                all.iter().map(|id| shard_of(*id, shards)).collect()
+            })
+            .await?,
+        );
         DataDir::remove_old_journals(world, &config.dir).await?;
     }
     let mut stores = Vec::new();

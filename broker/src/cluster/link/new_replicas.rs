@@ -58,7 +58,7 @@ impl NewReplicas {
             !found.contains(id)
                 && assignment.is_some_and(|assignment| assignment.replicas.contains(&own_id))
         });
-        let created = apply::create_replica_logs(shard, missing).await?;
+        let created = apply::create_replica_logs(shard, image, missing).await?;
         owners.extend(created.owners);
         self.record_failures(shard, &created.failed);
         apply::reconcile(shard, next, owners).await

@@ -2,6 +2,8 @@
 //!
 //! Partitions notify the feed when they change, so idle partitions cost nothing.
 
+mod cold;
+
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
@@ -15,6 +17,7 @@ use protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset, TopicPartition};
 use runtime::{Map, Nanos, ShardId, TaskClass};
 use storage::{ReadError, ReadLimit};
 
+use self::cold::{ColdRead, ColdReads};
 use super::leader::PeerIdentity;
 use super::log_bounds::{FollowerPosition, LogMatch};
 use super::throttle::{self, Rates};
@@ -42,6 +45,8 @@ struct Reader {
     is_throttled: bool,
     /// The high watermark, log start offset and removal offset last sent to the follower.
     last_sent: (i64, i64, i64),
+    /// The read from disk at `position`, if one was requested.
+    cold: Option<ColdRead>,
 }
 
 /// One partition's part of a replica fetch response: its state and its batches.
@@ -62,6 +67,8 @@ pub(crate) struct Feed {
     ready: RefCell<VecDeque<TopicPartition>>,
     /// Pending error and divergence responses for partitions that cannot be replicated.
     errors: RefCell<VecDeque<ReplicaFetchOutcome>>,
+    /// Of the partitions without a throttle, and of those with one, which wait to be sent.
+    cold_reads: [ColdReads; 2],
     /// Whether the session has been notified of pending data.
     has_notified: Cell<bool>,
     /// Whether a delayed notification is scheduled.
@@ -86,6 +93,7 @@ impl Feed {
             readers: RefCell::default(),
             ready: RefCell::default(),
             errors: RefCell::default(),
+            cold_reads: [ColdReads::new(), ColdReads::new()],
             has_notified: Cell::new(false),
             will_notify: Cell::new(false),
             source_count: Cell::default(),
@@ -175,6 +183,7 @@ impl Feed {
                     is_ready: false,
                     is_throttled: false,
                     last_sent: (-1, -1, -1),
+                    cold: None,
                 };
                 self.readers.borrow_mut().insert(entry.partition, reader);
                 return self.notify_records(entry.partition);
@@ -358,7 +367,7 @@ impl Feed {
     /// Reads a partition's next update and reports whether more records remain. Returns `None` if
     /// there is nothing to send.
     async fn read(
-        &self,
+        self: &Rc<Self>,
         id: TopicPartition,
         bytes_max: usize,
         first: bool,
@@ -379,7 +388,12 @@ impl Feed {
             Ok(Default::default())
         } else {
             let limit = ReadLimit { max_bytes: bytes_max, end, at_least_one: first };
-            log.read(from, limit).await.map_err(|error| match error {
+            let read = match log.try_read(from, limit).transpose() {
+                Some(read) => read,
+                None if self.is_catching_up(id) => self.take_cold(id, removal, limit)?,
+                None => log.read(from, limit).await,
+            };
+            read.map_err(|error| match error {
                 ReadError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
                 ReadError::Lost(_) | ReadError::Io(_) => ErrorCode::KafkaStorageError,
                 ReadError::Deleted => ErrorCode::NotLeaderOrFollower,
@@ -420,7 +434,7 @@ impl Feed {
         if found.bytes > 0 {
             outcome.next = found.next;
             outcome.batch_bytes = u32::try_from(found.bytes).unwrap_or(u32::MAX);
-            reader.position = found.next;
+            (reader.position, reader.cold) = (found.next, None);
         } else if last_sent == now {
             // The next batch did not fit after the other partitions' data.
             let more = from < end;

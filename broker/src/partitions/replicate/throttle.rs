@@ -113,7 +113,7 @@ fn rate(layers: &Layers<'_>, name: &str) -> Option<u64> {
 }
 
 /// Returns true if `follower` is a replica of the partition but not in the ISR.
-fn is_behind(image: &Image, id: TopicPartition, follower: BrokerId) -> bool {
+pub(super) fn is_behind(image: &Image, id: TopicPartition, follower: BrokerId) -> bool {
     image.partition(id.topic, id.index).is_some_and(|assignment| {
         assignment.replicas.contains(&follower) && !assignment.in_sync.contains(&follower)
     })

@@ -22,6 +22,13 @@ pub(super) fn collect(shard: &Shard, page: &mut Page) {
     if shard.id != ShardId(0) {
         return;
     }
+    let storage_shards = shard.config.storage_shards() as f64;
+    page.gauge(
+        "corelog_storage_shards",
+        "The number of shards that hold partitions.",
+        &[],
+        storage_shards,
+    );
     let device = shard.store.device().stats();
     for (name, help, limit, stated) in [
         (

@@ -27,6 +27,7 @@ fn configured(settings: &[(&str, &str)]) -> BrokerConfig {
         advertise_native: None,
         rack: Some("r1".to_owned()),
         shards: 1,
+        storage_shards: None,
         io: None,
         memory_bytes: 0,
         journal_bytes: 0,

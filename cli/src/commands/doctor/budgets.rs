@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use broker::config::{DeviceLimits, storage_shards_for};
+
 use super::Finding;
 
 const CHECK: &str = "disk budgets";
@@ -18,10 +20,12 @@ pub(super) fn check(admin: Option<&str>) -> Option<Finding> {
     let page = response
         .and_then(|it| it.into_body().into_with_config().limit(PAGE_BYTES_MAX).read_to_string());
     let found = page.map_err(|error| error.to_string()).and_then(|page| {
-        describe(&page).ok_or_else(|| "its metrics have no disk budgets".to_owned())
+        let found = describe(&page).ok_or_else(|| "its metrics have no disk budgets".to_owned())?;
+        Ok((format!("{found} (broker at {address})"), advise(&page)))
     });
     match found {
-        Ok(found) => Some(Finding::ok(CHECK, format!("{found} (broker at {address})"))),
+        Ok((found, None)) => Some(Finding::ok(CHECK, found)),
+        Ok((found, Some(advice))) => Some(Finding::slow(CHECK, found, advice)),
         Err(error) => admin.map(|_| {
             let advice = "pass the admin address of a running broker; the default port is 9644";
             Finding::slow(CHECK, format!("cannot query {address}: {error}"), advice)
@@ -29,12 +33,29 @@ pub(super) fn check(admin: Option<&str>) -> Option<Finding> {
     }
 }
 
+/// A metric's value, and the source of a budget.
+fn metric(page: &str, name: &str) -> Option<(f64, &'static str)> {
+    let line = page.lines().find(|line| line.starts_with(name))?;
+    let source = if line.contains("\"stated\"") { "stated" } else { "learned" };
+    Some((line.rsplit(' ').next()?.parse().ok()?, source))
+}
+
+/// Advises fewer storage shards if the disk cannot serve the broker's.
+fn advise(page: &str) -> Option<String> {
+    let value = |name| metric(page, name).map(|it| it.0 as u64).filter(|it| *it > 0);
+    let (iops, bytes_per_second) =
+        (value("corelog_device_iops_limit"), value("corelog_device_bandwidth_limit_bytes"));
+    let (advised, used) = (
+        storage_shards_for(DeviceLimits { iops, bytes_per_second })?,
+        value("corelog_storage_shards")?,
+    );
+    (used > advised as u64).then(|| {
+        format!("the journals of {used} shards share these operations; for a lower latency, set storage-shards = {advised}")
+    })
+}
+
 fn describe(page: &str) -> Option<String> {
-    let metric = |name: &str| {
-        let line = page.lines().find(|line| line.starts_with(name))?;
-        let source = if line.contains("\"stated\"") { "stated" } else { "learned" };
-        Some((line.rsplit(' ').next()?.parse::<f64>().ok()?, source))
-    };
+    let metric = |name| metric(page, name);
     let iops = match metric("corelog_device_iops_limit")? {
         (0.0, _) => "no IOPS limit reached".to_owned(),
         (limit, source) => format!("{limit:.0} IOPS ({source})"),
@@ -63,6 +84,8 @@ mod tests {
         let expected = "2996 IOPS (learned), 125 MB/s (stated), 0.90 ms per write";
         assert_eq!(describe(page).as_deref(), Some(expected));
         assert!(describe(&page.replace("2996", "0")).unwrap().starts_with("no IOPS limit"));
+        let advice = |shards| advise(&format!("{page}corelog_storage_shards {shards}\n"));
+        assert!(advice(2).is_none() && advice(16).unwrap().ends_with("storage-shards = 2"));
         assert_eq!(describe("corelog_requests_total 1\n"), None);
     }
 }

@@ -92,7 +92,7 @@ pub(super) fn limits(
     mut limits: Limits,
     explicit: &BTreeSet<String>,
     allowance: &ResourceLimits,
-    shards: usize,
+    (shards, storage_shards): (usize, usize),
     open_files: usize,
 ) -> Limits {
     let share = allowance.memory_bytes / 8 / shards as u64;
@@ -113,17 +113,22 @@ pub(super) fn limits(
     let connections = (eighth / 2 / CONNECTION_BYTES).min(descriptors);
     let ids = eighth / TRANSACTIONAL_ID_BYTES;
     // A tenth of the ids may be open or be created in a minute, as with the fixed defaults.
-    let open = ids / 10 / shards;
+    let open = ids / 10 / storage_shards;
     if !explicit.contains("producer-ids-per-minute") {
         let derived = u32::try_from(ids / 10).unwrap_or(u32::MAX);
         limits.producer_ids_per_minute = derived.max(limits.producer_ids_per_minute);
     }
+    // The storage shards hold what all shards would.
+    let [partitions, producers] = [limits.partitions_max, limits.producers_max]
+        .map(|it| it.saturating_mul(shards) / storage_shards);
     for (key, limit, derived) in [
         ("transactional-ids-max", &mut limits.transactional_ids_max, ids),
         ("open-transactions-max", &mut limits.open_transactions_max, open),
         ("open-transactions-per-user-max", &mut limits.open_transactions_per_user_max, open / 2),
         ("groups-max", &mut limits.groups_max, eighth / 2 / GROUP_BYTES),
-        ("group-memory-bytes", &mut limits.group_memory_bytes, eighth / shards),
+        ("group-memory-bytes", &mut limits.group_memory_bytes, eighth / storage_shards),
+        ("partitions-max", &mut limits.partitions_max, partitions),
+        ("producers-max", &mut limits.producers_max, producers),
         ("response-memory-bytes", &mut limits.response_memory_bytes, eighth / shards),
         ("connections-max", &mut limits.connections_max, connections),
         ("connections-per-ip-max", &mut limits.connections_per_ip_max, connections / 2),
@@ -166,7 +171,7 @@ mod tests {
 
     fn derived(lines: &str, allowance: &ResourceLimits, shards: usize) -> Limits {
         let file = FileConfig::parse(&format!("[limits]\n{lines}")).expect("valid keys");
-        limits(file.limits, &file.explicit_limits, allowance, shards, 65_536)
+        limits(file.limits, &file.explicit_limits, allowance, (shards, shards), 65_536)
     }
 
     #[test]
@@ -186,7 +191,8 @@ mod tests {
     fn connections_leave_file_descriptors_for_the_logs() {
         let connections = |open_files| {
             let allowance = allowance(None, 1 << 30);
-            limits(Limits::default(), &BTreeSet::new(), &allowance, 2, open_files).connections_max
+            limits(Limits::default(), &BTreeSet::new(), &allowance, (2, 2), open_files)
+                .connections_max
         };
         assert_eq!([1_024, 65_536].map(connections), [341, 10_000]);
     }

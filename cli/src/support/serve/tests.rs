@@ -43,6 +43,7 @@ fn flags_override_file_and_file_overrides_defaults() {
     assert_eq!(config.kafka.port(), 1);
     assert_eq!(config.tuning.group_interval.as_millis(), 2);
     assert_eq!(config.disk_limits.iops, Some(3000));
+    assert_eq!((config.storage_shards(), config.limits.partitions_max), (2, 30_000));
     assert_eq!(config.disk_limits.bytes_per_second, Some(125 << 20));
     assert_eq!(config.advertise, Some(("host".to_owned(), 77)));
     assert_eq!(config.kafka_settings["log.retention.hours"], "72");
@@ -53,6 +54,7 @@ fn invalid_flags_produce_one_line_errors() {
     for line in [
         "--kafka nowhere",
         "--shards 0",
+        "--shards 2 --storage-shards 3",
         "--advertise host",
         "--kafka 127.0.0.1:99999",
         "--disk-iops 0",

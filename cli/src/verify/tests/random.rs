@@ -92,7 +92,9 @@ async fn run_broker(world: &World) {
     let mut dir = open(world, 1).await;
     let shards = 1 + below(world, 2) as u16;
     if dir.manifest.shards != u32::from(shards) {
-        let shard_of = |id: TopicPartition| id.index.get().unsigned_abs() % u32::from(shards);
+        let shard_of = |all: &[TopicPartition]| {
+            all.iter().map(|id| id.index.get().unsigned_abs() % u32::from(shards)).collect()
+        };
         dir.set_shards(world, &config(0), shards.into(), shard_of).await.unwrap();
         DataDir::remove_old_journals(world, &config(0).dir).await.unwrap();
     }

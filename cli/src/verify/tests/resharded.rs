@@ -98,7 +98,9 @@ fn interrupted_resharding_always_leaves_valid_directory() {
         let is_done = sim.run(|world| {
             let change = async move {
                 let mut dir = open(&world, 2).await;
-                let shard_of = |id: TopicPartition| id.index.get().unsigned_abs() % 3;
+                let shard_of = |all: &[TopicPartition]| {
+                    all.iter().map(|id| id.index.get().unsigned_abs() % 3).collect()
+                };
                 dir.set_shards(&world, &config(0), 3, shard_of).await.unwrap();
                 DataDir::remove_old_journals(&world, &config(0).dir).await.unwrap();
                 true

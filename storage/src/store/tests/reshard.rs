@@ -13,7 +13,8 @@ async fn data_dir(world: &World) -> Result<DataDir, OpenError> {
 /// Changes the shard count and assigns all logs to the last shard.
 async fn change(world: &World, shards: u32) -> Result<crate::ReshardReport, OpenError> {
     let mut dir = data_dir(world).await?;
-    let changed = dir.set_shards(world, &config(), shards, |_| shards - 1).await?;
+    let changed =
+        dir.set_shards(world, &config(), shards, |all| vec![shards - 1; all.len()]).await?;
     DataDir::remove_old_journals(world, &config().dir).await?;
     Ok(changed)
 }

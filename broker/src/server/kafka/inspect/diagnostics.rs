@@ -31,6 +31,7 @@ pub(super) async fn settings(
     let process = [
         ("dir", config.dir.display().to_string()),
         ("shards", config.shards.to_string()),
+        ("storage-shards", config.storage_shards().to_string()),
         ("io", shard.world.io().map(|io| io.to_string()).unwrap_or_default()),
         ("memory-bytes", config.memory_bytes.to_string()),
         ("journal-bytes", config.journal_bytes.to_string()),

@@ -1,0 +1,68 @@
+//! Producers beside background work, on disks with a budget.
+
+use std::time::Duration;
+
+use client::{Admin, NewTopic, Producer, ProducerConfig, Record};
+use runtime::sim::Sim;
+
+use crate::health::eventually;
+use crate::load::connect;
+use crate::machines::{Machines, all_nodes};
+
+#[test]
+fn the_copy_of_a_new_replica_does_not_delay_an_in_sync_partition() {
+    let sim = Sim::new(1);
+    let mut machines = Machines::new(&sim, 1);
+    machines.is_paced = true;
+    let played = sim.run(|world| async move {
+        all_nodes().for_each(|node| machines.start(node));
+        let cluster = connect(&world, false).await;
+        let admin = Admin::new(&cluster);
+        let assign = async |topic: &str, replicas: &[i32]| {
+            admin.reassign(&[((topic.to_owned(), 0), Some(replicas.to_vec()))]).await.unwrap();
+        };
+        let has_only = async |topic: &str, replicas: &[i32]| {
+            let partition = admin.describe_topic(topic).await.unwrap().partitions[0].clone();
+            partition.replicas == replicas && partition.in_sync.len() == replicas.len()
+        };
+        for (name, replicas) in [("old", &[1][..]), ("live", &[1, 2])] {
+            let topic = NewTopic::named(name).partitions(1).replication_factor(1);
+            eventually(&world, "a topic is created", async || admin.create_topic(&topic).await)
+                .await;
+            world.sleep(Duration::from_secs(3)).await;
+            assign(name, replicas).await;
+            eventually(&world, "a move ends", async || {
+                has_only(name, replicas).await.then_some(()).ok_or(())
+            })
+            .await;
+        }
+        admin.elect_preferred().await.unwrap();
+        let producer = Producer::new(&cluster, ProducerConfig::default()).unwrap();
+        let send = async |topic, bytes| {
+            let (began, value) = (world.now(), vec![7; bytes]);
+            producer
+                .send(Record::to(topic).partition(0).value(&value))
+                .await
+                .unwrap()
+                .await
+                .unwrap();
+            world.now().since(began)
+        };
+        for _ in 0..1_500 {
+            send("old", 16 << 10).await;
+        }
+        send("live", 1).await;
+        world.sleep(Duration::from_secs(5)).await;
+
+        assign("old", &[1, 2]).await;
+        let (began, mut slowest) = (world.now(), Duration::ZERO);
+        while !has_only("old", &[1, 2]).await {
+            slowest = slowest.max(send("live", 1).await);
+            world.sleep(Duration::from_millis(10)).await;
+            // The budgets allow the copy in 3 s, or in 6 s if it is written twice.
+            assert!(world.now().since(began) < Duration::from_secs(12), "the copy is too slow");
+        }
+        assert!(slowest < Duration::from_millis(300), "{slowest:?}");
+    });
+    played.unwrap_or_else(|stuck| panic!("{stuck}"));
+}
