@@ -56,12 +56,15 @@ fn the_copy_of_a_new_replica_does_not_delay_an_in_sync_partition() {
 
         assign("old", &[1, 2]).await;
         let (began, mut slowest) = (world.now(), Duration::ZERO);
+        let mut has_shown_progress = false;
         while !has_only("old", &[1, 2]).await {
             slowest = slowest.max(send("live", 1).await);
-            world.sleep(Duration::from_millis(10)).await;
+            let status = admin.reassignment_status().await.unwrap();
+            has_shown_progress |= status.iter().any(|it| it.copied_bytes > 0);
             // The budgets allow the copy in 3 s, or in 6 s if it is written twice.
             assert!(world.now().since(began) < Duration::from_secs(12), "the copy is too slow");
         }
+        assert!(has_shown_progress, "the status shows no copied bytes");
         assert!(slowest < Duration::from_millis(300), "{slowest:?}");
     });
     played.unwrap_or_else(|stuck| panic!("{stuck}"));

@@ -83,8 +83,10 @@ struct Schedule {
 
 pub(crate) async fn simulate(sim: Sim, world: World) -> Totals {
     let mut this = Schedule::start(&sim, world, None).await;
-    if this.seeded.chance(50) {
-        this.configure().await;
+    match this.seeded.below(10) {
+        0..4 => this.configure(false).await,
+        4..7 => this.enable_late().await,
+        _ => {}
     }
     this.backups.push(this.site.back_up().await);
     let mut totals = Totals::default();
@@ -162,7 +164,7 @@ impl Schedule {
                 self.world.sleep(QUIET).await;
                 self.model.note_snapshot();
             }
-            Step::Configure => self.configure().await,
+            Step::Configure => self.configure(false).await,
             Step::DeleteRecords => {
                 return self.model.delete_records(&self.site, &mut self.seeded).await;
             }
@@ -203,11 +205,12 @@ impl Schedule {
 
     /// Enables tiering if it is not, and draws the settings that decide when records are uploaded
     /// and when they leave the disks.
-    async fn configure(&mut self) {
+    async fn configure(&mut self, has_copy_lag: bool) {
         let lag_bytes = pick(&mut self.seeded, &["2000", "6000", "12000"]);
         let (local_ms, lag_ms, lag_bytes) = pick(
             &mut self.seeded,
-            &[("500", "0", "-1"), ("500", "0", "-1"), ("-1", "0", "-1"), ("-1", "-1", lag_bytes)],
+            &[("500", "0", "-1"), ("500", "0", "-1"), ("-1", "0", "-1"), ("-1", "-1", lag_bytes)]
+                [if has_copy_lag { 3 } else { 0 }..],
         );
         let changes = changes(&[
             ("remote.storage.enable", "true"),
@@ -223,6 +226,18 @@ impl Schedule {
         })
         .await;
         self.world.sleep(Duration::from_millis(self.seeded.below(3_000))).await;
+    }
+
+    /// Enables tiering after each replica has applied retention on its own, and fails a broker
+    /// while only some of the records are uploaded.
+    async fn enable_late(&mut self) {
+        for _ in 0..4 + self.seeded.below(8) {
+            self.model.write(&self.site, &mut self.seeded, 6).await;
+            self.world.sleep(Duration::from_secs(1)).await;
+        }
+        self.configure(true).await;
+        self.world.sleep(Duration::from_secs(2)).await;
+        self.take(Step::FailBroker).await;
     }
 
     fn new_site(&mut self) -> Site {

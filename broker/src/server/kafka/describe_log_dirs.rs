@@ -85,15 +85,14 @@ fn name_of(image: &Image, id: TopicPartition) -> Option<&str> {
     image.topic(id.topic).map(|topic| topic.name.as_ref())
 }
 
-/// Returns the size of every partition of this broker, sorted by id. Stopped shards are skipped.
+/// Returns the size of every replica of this broker, sorted by id. Stopped shards are skipped.
 async fn measure(shard: &Rc<Shard>) -> Vec<(TopicPartition, u64)> {
     let mut measured = Vec::new();
     for owner in ShardId::all(shard.count()) {
-        let sizes = shard.on(owner, |target_shard: Rc<Shard>| async move {
-            let size = |partition: &Rc<crate::partitions::partition::Partition>| {
-                (partition.id, partition.log.size_bytes())
-            };
-            target_shard.partitions().iter().map(size).collect::<Vec<_>>()
+        let sizes = shard.on(owner, move |target_shard: Rc<Shard>| async move {
+            let logs = target_shard.store.logs().into_iter();
+            let owned = logs.filter(|it| target_shard.view.owner(it.partition()) == Some(owner));
+            target_shard.world.collect(owned.map(|it| (it.partition(), it.size_bytes()))).await
         });
         measured.extend(sizes.await.unwrap_or_default());
     }
