@@ -8,6 +8,7 @@
 
 /// Starting and stopping.
 mod lifecycle {
+    mod accept;
     pub(crate) mod broker;
     pub(crate) mod directory;
     pub(crate) mod jwks;

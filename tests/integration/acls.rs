@@ -198,8 +198,8 @@ fn expected(api: Api) -> ([i16; 4], Option<i16>) {
         AlterReplicaLogDirs => ([C; 4], Some(57)),
         // There is no such user.
         AlterUserScramCredentials => ([C; 4], Some(91)),
-        // The request holds no topic.
-        RestoreTieredTopic => ([C; 4], Some(42)),
+        // The broker has no object store.
+        RestoreTieredTopic => ([C; 4], Some(56)),
         UnregisterBroker => ([C; 4], Some(102)),
         UnregisterController => ([C; 4], Some(136)),
         UpdateFeatures | AddRaftVoter | RemoveRaftVoter => ([C; 4], None),

@@ -19,8 +19,8 @@ use std::time::Duration;
 use futures_lite::future::or;
 use runtime::sync::oneshot;
 use runtime::{
-    IoBackend, ListenOptions, Listener, MeshBuilder, PortClaim, ShardContext, ShardId,
-    ShardsConfig, TaskClass, World, block_on_with, run_shards,
+    IoBackend, ListenOptions, MeshBuilder, PortClaim, ShardContext, ShardId, ShardsConfig,
+    TaskClass, World, block_on_with, run_shards,
 };
 use storage::{Log, Manifest, Store, StoreConfig};
 
@@ -29,6 +29,7 @@ use crate::cluster::maintenance;
 use crate::config::{BrokerConfig, Membership, ServingInfo, StartError};
 use crate::controller_client::decide::{ensure_node_key, finalize_features};
 use crate::coordinators::internal_topics;
+use crate::lifecycle::accept::accept_all;
 use crate::lifecycle::directory;
 use crate::lifecycle::listeners::{self, PreparedListener};
 use crate::lifecycle::periodic::{compact, sweep};
@@ -39,11 +40,9 @@ use crate::partitions::replicate::reachability;
 use crate::partitions::scrub;
 use crate::server::admin;
 use crate::server::audit;
-use crate::server::connection;
 use crate::server::connection::counts::ConnectionCounts;
 use crate::server::connection::registry::ConnectionRegistry;
 use crate::shard::budgets::QuotaBudgets;
-use crate::shard::limits::{self, Limit};
 use crate::shard::listener::{self, KAFKA_LISTENER, NATIVE_LISTENER, WireProtocol};
 use crate::shard::settings;
 use crate::shard::view::NodeInfo;
@@ -543,51 +542,6 @@ impl Shard {
         if self.world.timeout(DRAIN_TIMEOUT, self.network.connections.emptied()).await.is_err() {
             tracing::warn!(shard = %self.id, left = self.network.connections.len(), "drain timed out; closing the remaining connections");
             self.network.connections.close_all();
-        }
-    }
-}
-
-async fn accept_all(
-    shard: Rc<Shard>,
-    listener: Rc<Listener>,
-    listener_state: Rc<listener::ListenerState>,
-) {
-    let mut second = shard.world.now();
-    let mut accepted = 0;
-    loop {
-        let stream = match listener.accept().await {
-            Ok(stream) => stream,
-            Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => return,
-            Err(error) => {
-                tracing::warn!(%error, "failed to accept a connection");
-                continue;
-            }
-        };
-        // Limit the accept rate; excess connections wait in the kernel's backlog.
-        if shard.world.now().since(second) >= Duration::from_secs(1) {
-            (second, accepted) = (shard.world.now(), 0);
-        }
-        accepted += 1;
-        let per_second = settings::accepted_per_second(&shard);
-        limits::observe(&shard, Limit::ConnectionRate, accepted, per_second);
-        if accepted >= per_second {
-            limits::reached(&shard, Limit::ConnectionRate);
-            let spent = shard.world.now().since(second);
-            shard.world.sleep(Duration::from_secs(1).saturating_sub(spent)).await;
-        }
-        let has_tls = listener_state.identity.borrow().is_some();
-        let (here, listener_state) = (Rc::clone(&shard), Rc::clone(&listener_state));
-        if listener_state.wire_protocol == WireProtocol::Admin {
-            shard
-                .world
-                .spawn(TaskClass::Serve, admin::serve_connection(here, stream, listener_state));
-        } else {
-            shard.world.spawn(TaskClass::Serve, connection::serve(here, stream, listener_state));
-        }
-        // New connections get the time that the others leave. In the backlog, no timeout runs.
-        shard.world.yield_until_idle().await;
-        if has_tls {
-            drop(shard.network.handshakes.acquire(1).await);
         }
     }
 }

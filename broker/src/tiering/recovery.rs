@@ -96,7 +96,7 @@ async fn recover(shard: &Rc<Shard>, id: TopicPartition) -> Result<(), TieringErr
     let recovered = match source {
         None => {
             if is_owner {
-                append_unlisted(shard, (id, epoch), i64::MAX).await?;
+                append_unlisted(shard, (id, epoch), |_| true).await?;
             }
             shard.tiering.searches.borrow_mut().insert(id, true);
             shard.update_replica_roles(std::iter::once(id));
@@ -190,20 +190,29 @@ pub(super) async fn close_gap(
     let next = tiered::remote_log(shard, partition.id).map_or(0, |it| it.next());
     let local_start = partition.log.log_start_offset().get();
     if next < local_start && partition.config().tiering.is_some() {
-        append_unlisted(shard, (partition.id, partition.epoch()), local_start).await?;
+        // A former leader may have uploaded records that an unclean election has replaced.
+        let precedes_log = |it: &RemoteSegment| {
+            let (log, last) = (&partition.log, it.name.end - 1);
+            let epoch = log.epoch_at(last.max(local_start)).map(LeaderEpoch::get);
+            match last < local_start {
+                true => epoch.is_none_or(|epoch| epoch >= it.last_epoch),
+                false => it.name.base < local_start && epoch == Some(it.last_epoch),
+            }
+        };
+        append_unlisted(shard, (partition.id, partition.epoch()), precedes_log).await?;
     }
     Ok(())
 }
 
-/// Commits the store's segments that follow the remote log and begin below the offset `until`.
+/// Commits the store's segments that follow the remote log, as long as `is_wanted` accepts them.
 async fn append_unlisted(
     shard: &Rc<Shard>,
     (partition, leader_epoch): (TopicPartition, LeaderEpoch),
-    until: i64,
+    is_wanted: impl Fn(&RemoteSegment) -> bool,
 ) -> Result<(), TieringError> {
     let known = tiered::remote_log(shard, partition).unwrap_or_default();
     let Reconciled { start, segments, .. } = find_segments(shard, partition, &known).await?;
-    for segment in segments.into_iter().filter(|it| known.accepts(it) && it.name.base < until) {
+    for segment in segments.into_iter().filter(|it| known.accepts(it)).take_while(is_wanted) {
         let change = RemoteLogChange { partition, leader_epoch, start, segment: Some(segment) };
         tiered::decide(shard, Command::ChangeRemoteLog(change)).await?;
         let (base, end) = (segment.name.base, segment.name.end);
