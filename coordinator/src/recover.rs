@@ -25,7 +25,7 @@ use crate::state::State;
 
 /// How long another coordinator may take to accept a connection, and then to respond.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a majority of running coordinators gets to elect a controller.
+/// How long a majority gets to elect a controller, and a controller without one to resign.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// What to recover from, in addition to the coordinator's directory.
@@ -184,17 +184,17 @@ async fn find_controller(
     let others: BTreeSet<&String> = others.map(|(_, address)| address).collect();
     let deadline = world.now() + ELECTION_TIMEOUT;
     loop {
-        let mut responding = 0;
+        let (mut responding, mut controller) = (0, None);
         for &address in &others {
-            match probe(address).await {
-                Some(true) => return Some(address.clone()),
-                Some(false) => responding += 1,
-                None => {}
-            }
+            let Some(is_controller) = probe(address).await else { continue };
+            responding += 1;
+            controller = controller.or(is_controller.then(|| address.clone()));
         }
-        // A majority may be in the middle of an election.
-        if responding <= others.len().div_ceil(2) || world.now() >= deadline {
-            return None;
+        // A majority without a controller may be electing one. A controller without a majority
+        // resigns within an election timeout, unless it reaches coordinators that this one cannot.
+        let has_majority = responding > others.len().div_ceil(2);
+        if has_majority == controller.is_some() || world.now() >= deadline {
+            return controller;
         }
         world.sleep(PROBE_TIMEOUT / 10).await;
     }
