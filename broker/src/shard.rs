@@ -302,6 +302,7 @@ impl Shard {
             tiering: Tiering::new(
                 parts.world.clone(),
                 parts.config.object_storage.clone(),
+                parts.store.clone(),
                 parts.remote_cache_bytes,
             ),
             store: parts.store,

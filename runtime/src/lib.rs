@@ -33,7 +33,8 @@ pub use net::{
     Closer, ListenOptions, Listener, PathStats, PortClaim, Receiver, Sender, SocketProbe, Stream,
 };
 pub use objects::{
-    LIST_PAGE_OBJECTS, ObjectBackend, ObjectError, ObjectFuture, ObjectInfo, ObjectStore,
+    LIST_PAGE_OBJECTS, LocalObject, ObjectBackend, ObjectError, ObjectFuture, ObjectInfo,
+    ObjectStore, ObjectWriter,
 };
 pub use real::descriptors::{DescriptorShares, descriptor_waits};
 pub use real::machine::raise_open_files;

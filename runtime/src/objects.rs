@@ -7,6 +7,7 @@
 use std::fmt;
 use std::future::Future;
 use std::ops::Range;
+use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -70,6 +71,10 @@ pub type ObjectFuture<T> = Pin<Box<dyn Future<Output = Result<T, ObjectError>> +
 pub trait ObjectBackend: Send + Sync {
     /// See [`ObjectStore::put`].
     fn put(&self, key: String, pieces: Vec<Bytes>) -> ObjectFuture<()>;
+    /// See [`ObjectStore::create_local`].
+    fn create_local(&self, _key: String, _near: PathBuf) -> ObjectFuture<Option<LocalObject>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
     /// See [`ObjectStore::get_range`].
     fn get_range(&self, key: String, range: Range<u64>) -> ObjectFuture<Bytes>;
     /// See [`ObjectStore::list`].
@@ -77,6 +82,15 @@ pub trait ObjectBackend: Send + Sync {
     /// See [`ObjectStore::delete`].
     fn delete(&self, keys: Vec<String>) -> ObjectFuture<()>;
 }
+
+/// Writes an object in steps. The object does not exist before the last one has succeeded.
+pub trait ObjectWriter: Send + Sync {
+    /// See [`ObjectStore::append`].
+    fn append(&self, pieces: Vec<Bytes>, is_last: bool) -> ObjectFuture<()>;
+}
+
+/// An incomplete object from [`ObjectStore::create_local`].
+pub type LocalObject = Box<dyn ObjectWriter>;
 
 /// A handle to an object store. Cheap to clone, and usable from every shard.
 ///
@@ -131,6 +145,31 @@ impl ObjectStore {
             }
             Kind::Sim(objects) => objects.put(world, key, &pieces).await,
         }
+    }
+
+    /// Begins an object if the store is on the same file system as the path `near`, so that the
+    /// caller can spread its writes over time. Returns `None` for any other store.
+    pub async fn create_local(
+        &self,
+        world: &World,
+        key: &str,
+        near: &Path,
+    ) -> Result<Option<LocalObject>, ObjectError> {
+        let Kind::Real(backend) = &self.kind else { return Ok(None) };
+        self.in_time(world, 0, backend.create_local(key.to_owned(), near.to_owned())).await
+    }
+
+    /// Writes `pieces` through to the device. With `is_last`, the object is durable on success.
+    /// After a failure, the object must be begun again.
+    pub async fn append(
+        &self,
+        world: &World,
+        object: &LocalObject,
+        pieces: Vec<Bytes>,
+        is_last: bool,
+    ) -> Result<(), ObjectError> {
+        let bytes = pieces.iter().map(|piece| piece.len() as u64).sum();
+        self.in_time(world, bytes, object.append(pieces, is_last)).await
     }
 
     /// Reads a non-empty range of bytes, or less if the object ends inside the range. The bytes may

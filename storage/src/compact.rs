@@ -25,7 +25,6 @@ use protocol::Offset;
 use protocol::batch::filter::FilterResult;
 use protocol::batch::{CheckedBatch, Compression, HEADER_BYTES, RawBatch};
 use protocol::mutation::{self, Bug};
-use runtime::Nanos;
 
 use crate::config::{CompactionConfig, CompactionLimits};
 use crate::error::{Fenced, ReadError};
@@ -49,8 +48,6 @@ pub(crate) struct CompactionState {
     pub(crate) limits: Cell<CompactionLimits>,
     /// Whether a compaction pass is running. Two concurrent passes would write the same files.
     running: Cell<bool>,
-    /// Since when compaction has continuously had work to do.
-    busy_since: Cell<Option<Nanos>>,
     /// Dirty bytes that can be compacted, summed over all logs.
     pub(crate) bytes: Cell<u64>,
     /// The highest dirty ratio (parts per million) that any log has.
@@ -62,7 +59,6 @@ impl CompactionState {
         Self {
             limits: Cell::new(CompactionLimits { key_bytes, bytes_per_second: None }),
             running: Cell::default(),
-            busy_since: Cell::default(),
             bytes: Cell::default(),
             ratio_max: Cell::default(),
         }
@@ -161,11 +157,9 @@ impl StoreInner {
         }
         let _running = RunningGuard(&self.compaction.running);
         let Some((log, backlog)) = self.most_urgent(now_ms).await else {
-            self.compaction.busy_since.set(None);
             return Ok(false);
         };
         let started = self.world.now();
-        self.compaction.busy_since.set(self.compaction.busy_since.get().or(Some(started)));
         let outcome = self.compact_log(&log, &backlog, now_ms).await;
         let partition = log.partition();
         match outcome {

@@ -3,7 +3,8 @@
 //! Cloud volumes have two budgets: operations per second and bytes per second. I/O beyond a budget
 //! is queued, often for tens of milliseconds. The stores report their I/O to the [`Device`], the
 //! [`estimator`] derives the budgets from those reports, and the stores delay I/O that would exceed
-//! a budget (`store/budget.rs`). `docs/internals/device.md` explains the design.
+//! a budget (`store/scheduler.rs`). With or without a budget, the [`window`] limits background I/O by
+//! the latency of journal writes. `docs/internals/device.md` explains the design.
 //!
 //! A budget is enforced with a virtual clock, as in the generic cell rate algorithm: each operation
 //! advances the clock by its cost, and an operation that can wait does so while the clock is ahead
@@ -14,6 +15,7 @@
 )]
 
 mod estimator;
+pub(crate) mod window;
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -23,6 +25,7 @@ use std::time::Duration;
 use runtime::Nanos;
 
 use estimator::{Estimator, Sample};
+use window::Window;
 
 /// How long the estimator collects each sample.
 const SAMPLE_TIME: Duration = Duration::from_millis(500);
@@ -69,6 +72,8 @@ pub struct DeviceStats {
     pub is_bandwidth_bound: bool,
     /// Total time in which a journal write was queued in the device.
     pub queued: Duration,
+    /// The bytes of background I/O that may be in flight while producers write.
+    pub window_bytes: u64,
 }
 
 /// A handle to the model of one device. Clones share the model, also across threads.
@@ -79,6 +84,7 @@ pub struct Device(Arc<Shared>);
 struct Shared {
     estimator: Mutex<Estimator>,
     sample: Counters,
+    window: Window,
     /// The rates to pace at, as the bits of an `f64`; 0 if the budget is unknown.
     iops: AtomicU64,
     bytes_per_second: AtomicU64,
@@ -169,7 +175,12 @@ impl Device {
     /// The current state of the model.
     pub fn stats(&self) -> DeviceStats {
         let stats = self.0.estimator.lock().unwrap_or_else(PoisonError::into_inner).stats();
-        DeviceStats { queued: Duration::from_nanos(self.0.queued_total.load(Relaxed)), ..stats }
+        let queued = Duration::from_nanos(self.0.queued_total.load(Relaxed));
+        DeviceStats { queued, window_bytes: self.0.window.size(), ..stats }
+    }
+
+    pub(crate) fn window(&self) -> &Window {
+        &self.0.window
     }
 
     fn iops(&self) -> Option<f64> {
@@ -213,7 +224,7 @@ impl Device {
     }
 
     /// The time for which `cost` takes the whole of the scarcer budget.
-    fn seconds_of(&self, cost: Cost) -> f64 {
+    pub(crate) fn seconds_of(&self, cost: Cost) -> f64 {
         let operations = self.iops().map_or(0.0, |rate| cost.operations as f64 / rate);
         let bytes = self.bytes_per_second().map_or(0.0, |rate| cost.bytes as f64 / rate);
         operations.max(bytes)
@@ -228,6 +239,11 @@ impl Device {
     /// Charges background I/O that starts now to the budgets and to the guaranteed share.
     pub(crate) fn charge_background(&self, now: Nanos, cost: Cost) {
         self.charge(now, cost);
+        self.charge_background_share(now, cost);
+    }
+
+    /// Charges background I/O only to the guaranteed share, because journal groups carry it.
+    pub(crate) fn charge_background_share(&self, now: Nanos, cost: Cost) {
         let is_saturated = self.is_bandwidth_bound();
         let share = if is_saturated { BACKGROUND_SHARE_SATURATED } else { BACKGROUND_SHARE };
         self.0.background_clock.advance(now, self.seconds_of(cost) / share);

@@ -83,6 +83,8 @@ struct Shared {
     uncompactable: Cell<bool>,
     /// A read of the log failed with a device error.
     unreadable: Cell<bool>,
+    /// See [`Log::set_catching_up`].
+    is_catching_up: Cell<bool>,
     /// The segment that compaction is currently writing.
     compacting_segment: Cell<Option<SegmentName>>,
     /// A truncation is in progress, so appends are rejected.
@@ -144,6 +146,7 @@ impl Log {
             offline: Cell::new(false),
             uncompactable: Cell::new(false),
             unreadable: Cell::new(false),
+            is_catching_up: Cell::new(false),
             compacting_segment: Cell::new(None),
             truncating: Cell::new(false),
             truncation_pending: Cell::new(false),
@@ -195,6 +198,16 @@ impl Log {
         let largest = state.segments.iter().max_by_key(|it| it.max_timestamp)?;
         (largest.max_timestamp >= 0)
             .then(|| (largest.max_timestamp, offset(largest.max_timestamp_offset)))
+    }
+
+    /// Says whether the appends come from a replica copy, which no producer waits for. Background
+    /// work does not yield to them.
+    pub fn set_catching_up(&self, is_catching_up: bool) {
+        self.0.is_catching_up.set(is_catching_up);
+    }
+
+    pub(crate) fn is_catching_up(&self) -> bool {
+        self.0.is_catching_up.get()
     }
 
     /// The offset ranges that are lost or unreadable on this replica.

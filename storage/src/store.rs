@@ -9,7 +9,6 @@
 pub(crate) mod background;
 pub(crate) mod budget;
 mod cache;
-mod catch_up;
 mod durable;
 pub(crate) mod files;
 pub(crate) mod flush;
@@ -27,6 +26,7 @@ pub(crate) mod round;
 mod save;
 mod scan;
 mod schedule;
+pub(crate) mod scheduler;
 mod space;
 mod stats;
 mod writer;
@@ -47,7 +47,7 @@ use protocol::epoch::LeaderEpoch;
 use protocol::ids::TopicPartition;
 use runtime::recorder::Purpose;
 use runtime::sync::{Notify, Semaphore};
-use runtime::{Disk, World};
+use runtime::{Disk, Nanos, World};
 
 use crate::config::{CompactionLimits, LogConfig, StoreConfig};
 use crate::error::{FenceReason, Fenced, OpenError, StoreError};
@@ -95,8 +95,9 @@ pub(crate) struct StoreInner {
     /// Partitions whose files are being removed.
     pub(crate) deleting: RefCell<BTreeSet<TopicPartition>>,
     pub(crate) next_log: Cell<u32>,
-    pub(crate) catch_up: catch_up::ReadScheduler,
-    pub(crate) budget: budget::BudgetState,
+    pub(crate) scheduler: scheduler::Scheduler,
+    /// The time and the shard's busy time at the last check, and whether it was CPU bound.
+    pub(crate) cpu_check: Cell<(Nanos, Duration, bool)>,
     pub(crate) files: OpenFiles,
     pub(crate) topic_dirs: RefCell<BTreeSet<[u8; 16]>>,
     /// Number of producer states over all logs.

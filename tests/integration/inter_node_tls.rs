@@ -62,6 +62,7 @@ fn check_impersonation_is_rejected(dir: &Path, coordinator: u16, broker: u16) {
             bytes_max: 1_000,
             entries: &[],
             forgotten: &[],
+            catch_up_pause_us: 0,
         };
         assert_eq!(is_rejected(broker, &[], &|it| fetch.encode(2, it)), is_another);
     }

@@ -21,6 +21,7 @@ fn request(wait_ms: Option<u32>, entries: &[ReplicaFetchEntry]) -> ReplicaFetchR
         bytes_max: 1 << 20,
         entries,
         forgotten: &[],
+        catch_up_pause_us: 0,
     }
 }
 

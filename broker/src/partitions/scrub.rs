@@ -22,10 +22,6 @@ use crate::shard::Shard;
 
 /// Bytes verified per read, which bounds how long other requests wait behind the scrubber.
 const PIECE_BYTES: usize = 64 << 10;
-/// A pause lasts at least this multiple of the preceding read, limiting scrubbing to 2% of the
-/// time.
-const PAUSE_FACTOR: u32 = 49;
-const PAUSE_MAX: Duration = Duration::from_millis(200);
 /// Interval between checks for replicas with lost data; also the minimum duration of a round.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -51,17 +47,16 @@ impl Round {
         self.interval.saturating_sub(now.since(self.began))
     }
 
-    /// Returns the pause after a read that took `work`: until the next read is due, but at least
-    /// the minimum pause.
-    fn next_pause(&mut self, now: Nanos, work: Duration) -> Duration {
+    /// Counts a read, and returns the pause until the next one is due.
+    fn next_pause(&mut self, now: Nanos) -> Duration {
         self.done = (self.done + 1).min(self.pieces);
         let due = self.interval.mul_f64(self.done as f64 / self.pieces as f64);
-        due.saturating_sub(now.since(self.began)).max((work * PAUSE_FACTOR).min(PAUSE_MAX))
+        due.saturating_sub(now.since(self.began))
     }
 }
 
-/// Verifies all logs of the shard repeatedly, one round per `interval` if 2% of the time is enough
-/// for that.
+/// Verifies all logs of the shard repeatedly, one round per `interval` if the store's scheduler
+/// allows enough reads.
 pub(crate) async fn run(shard: Rc<Shard>, interval: Duration) {
     shard.world.recorder().set_purpose(Purpose::Scrub);
     let interval = interval.max(REPORT_INTERVAL);
@@ -75,7 +70,6 @@ pub(crate) async fn run(shard: Rc<Shard>, interval: Duration) {
         for log in logs {
             let mut at = Some(log.log_start_offset());
             while let Some(from) = at {
-                let since = shard.world.now();
                 at = match log.verify(from, PIECE_BYTES).await {
                     Ok(next) => next,
                     Err(ReadError::Deleted) => None,
@@ -85,8 +79,7 @@ pub(crate) async fn run(shard: Rc<Shard>, interval: Duration) {
                         None
                     }
                 };
-                let now = shard.world.now();
-                pause(&shard, round.next_pause(now, now.since(since))).await;
+                pause(&shard, round.next_pause(shard.world.now())).await;
                 if shard.is_stopping() {
                     return;
                 }
@@ -138,29 +131,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn round_is_spread_over_interval_and_uses_at_most_two_percent() {
+    fn round_is_spread_over_interval() {
         let second = Duration::from_secs(1);
         let began = Nanos::new(5_000_000_000);
         let mut round = Round { began, interval: 100 * second, pieces: 10, done: 0 };
-        let work = Duration::from_millis(1);
-        assert_eq!(
-            round.next_pause(began + work, work),
-            10 * second - work,
-            "a tenth of the time each"
-        );
-        let late = began + 50 * second;
-        assert_eq!(
-            round.next_pause(late, work),
-            49 * work,
-            "a late round speeds up only to the 2% limit"
-        );
-        assert_eq!(
-            round.next_pause(late, second),
-            PAUSE_MAX,
-            "one slow read does not cause a long pause"
-        );
+        assert_eq!(round.next_pause(began + second), 9 * second, "a tenth of the time each");
+        assert_eq!(round.next_pause(began + 50 * second), Duration::ZERO, "the round is late");
         for _ in 0..20 {
-            let rest = round.next_pause(began + 99 * second, work);
+            let rest = round.next_pause(began + 99 * second);
             assert!(rest <= second, "data written during the round does not extend it: {rest:?}");
         }
         assert_eq!(round.left(began + 99 * second), second);

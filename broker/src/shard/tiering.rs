@@ -1,7 +1,7 @@
 //! A shard's state for tiered topics, and its metered access to the object store.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -15,12 +15,16 @@ use metadata::remote::ownership::StoreClaim;
 use protocol::{LeaderEpoch, TopicPartition};
 use runtime::sync::Semaphore;
 use runtime::{Nanos, ObjectError, ObjectInfo, ObjectStore, World};
+use storage::Store;
 
 pub(crate) mod cache;
 pub(crate) mod progress;
 
 use cache::RemoteCache;
 use progress::LeaderProgress;
+
+/// The largest write to a store on the broker's disk, which delays a producer that starts meanwhile.
+const STEP_BYTES_MAX: usize = 4 << 20;
 
 /// The work on a partition's remote tier that can fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -111,6 +115,7 @@ impl StoreAccess {
 pub(crate) struct Tiering {
     pub(crate) world: World,
     store: Option<ObjectStore>,
+    disk: Store,
     pub(crate) cache: RemoteCache,
     pub(crate) upload_limit: RateLimit,
     pub(crate) download_limit: RateLimit,
@@ -146,12 +151,14 @@ impl Tiering {
     pub(crate) fn new(
         world: World,
         store: Option<ObjectStore>,
+        disk: Store,
         cache_bytes: Arc<AtomicU64>,
     ) -> Rc<Self> {
         Rc::new(Self {
             world,
             is_rolled_forward: Cell::new(store.is_none()),
             store,
+            disk,
             access: StoreAccess::default(),
             access_lock: Semaphore::new(1),
             compared: RefCell::default(),
@@ -218,7 +225,9 @@ impl Tiering {
     fn metered<T>(&self, outcome: Result<T, ObjectError>) -> Result<T, ObjectError> {
         self.count(|it| {
             it.requests += 1;
-            it.failed_requests += u64::from(outcome.is_err());
+            // Many objects are optional. The reader of a required one reports its absence.
+            let error = outcome.as_ref().err();
+            it.failed_requests += u64::from(error.is_some_and(|it| *it != ObjectError::NotFound));
         });
         outcome
     }
@@ -229,7 +238,31 @@ impl Tiering {
         self.upload_limit
             .wait(&self.world, pieces.iter().map(|piece| piece.len() as u64).sum())
             .await;
-        self.retry(async || self.put_now(key, pieces.clone()).await).await
+        self.retry(async || self.put_in_background(key, pieces.clone()).await).await
+    }
+
+    /// A store on the broker's own disk is written in steps that the disk's scheduler allows.
+    async fn put_in_background(&self, key: &str, pieces: Vec<Bytes>) -> Result<(), ObjectError> {
+        let (store, disk) = (self.store()?, &self.disk);
+        let bytes: usize = pieces.iter().map(Bytes::len).sum();
+        let object = match store.create_local(&self.world, key, disk.dir()).await {
+            Ok(Some(object)) => object,
+            Ok(None) => return self.put_now(key, pieces).await,
+            Err(error) => return self.metered(Err(error)),
+        };
+        let mut rest = VecDeque::from(pieces);
+        let written = loop {
+            let step = split_front(&mut rest, disk.piece_bytes().min(STEP_BYTES_MAX));
+            let (step_bytes, is_last) = (step.iter().map(Bytes::len).sum(), rest.is_empty());
+            let write = store.append(&self.world, &object, step, is_last);
+            let written = disk.write_in_background(step_bytes, write).await;
+            if is_last || written.is_err() {
+                break written;
+            }
+        };
+        self.metered(written)?;
+        self.count(|it| it.uploaded_bytes += bytes as u64);
+        Ok(())
     }
 
     /// Like [`Self::put`], for a small object that must not wait for the rate limit.
@@ -247,6 +280,17 @@ impl Tiering {
         }
         self.metered(self.store()?.delete(&self.world, keys).await)
     }
+}
+
+/// Removes up to `bytes` from the front of `pieces`.
+fn split_front(pieces: &mut VecDeque<Bytes>, mut bytes: usize) -> Vec<Bytes> {
+    let mut front = Vec::new();
+    while let Some(piece) = pieces.pop_front_if(|it| it.len() <= bytes) {
+        bytes -= piece.len();
+        front.push(piece);
+    }
+    front.extend(pieces.front_mut().map(|it| it.split_to(bytes)));
+    front
 }
 
 impl ObjectReader for Tiering {

@@ -9184,6 +9184,7 @@ pub mod corelog {
             pub const VT_ENTRIES: ::flatbuffers::VOffsetT = 12;
             pub const VT_FORGOTTEN: ::flatbuffers::VOffsetT = 14;
             pub const VT_CLEANED: ::flatbuffers::VOffsetT = 16;
+            pub const VT_CATCH_UP_PAUSE_US: ::flatbuffers::VOffsetT = 18;
 
             #[inline]
             pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -9201,6 +9202,7 @@ pub mod corelog {
             ) -> ::flatbuffers::WIPOffset<ReplicaFetchRequest<'bldr>> {
                 let mut builder = ReplicaFetchRequestBuilder::new(_fbb);
                 builder.add_broker_epoch(args.broker_epoch);
+                builder.add_catch_up_pause_us(args.catch_up_pause_us);
                 if let Some(x) = args.cleaned {
                     builder.add_cleaned(x);
                 }
@@ -9278,6 +9280,17 @@ pub mod corelog {
                     )
                 }
             }
+            #[inline]
+            pub fn catch_up_pause_us(&self) -> u32 {
+                // Safety:
+                // Created from valid Table for this object
+                // which contains a valid value in this slot
+                unsafe {
+                    self._tab
+                        .get::<u32>(ReplicaFetchRequest::VT_CATCH_UP_PAUSE_US, Some(0))
+                        .unwrap()
+                }
+            }
         }
 
         impl ::flatbuffers::Verifiable for ReplicaFetchRequest<'_> {
@@ -9294,6 +9307,7 @@ pub mod corelog {
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, ReplicaEntry>>>("entries", Self::VT_ENTRIES, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, ReplicaPartition>>>("forgotten", Self::VT_FORGOTTEN, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, i64>>>("cleaned", Self::VT_CLEANED, false)?
+     .visit_field::<u32>("catch_up_pause_us", Self::VT_CATCH_UP_PAUSE_US, false)?
      .finish();
                 Ok(())
             }
@@ -9307,6 +9321,7 @@ pub mod corelog {
             pub forgotten:
                 Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, ReplicaPartition>>>,
             pub cleaned: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, i64>>>,
+            pub catch_up_pause_us: u32,
         }
         impl<'a> Default for ReplicaFetchRequestArgs<'a> {
             #[inline]
@@ -9319,6 +9334,7 @@ pub mod corelog {
                     entries: None,
                     forgotten: None,
                     cleaned: None,
+                    catch_up_pause_us: 0,
                 }
             }
         }
@@ -9375,6 +9391,14 @@ pub mod corelog {
                 );
             }
             #[inline]
+            pub fn add_catch_up_pause_us(&mut self, catch_up_pause_us: u32) {
+                self.fbb_.push_slot::<u32>(
+                    ReplicaFetchRequest::VT_CATCH_UP_PAUSE_US,
+                    catch_up_pause_us,
+                    0,
+                );
+            }
+            #[inline]
             pub fn new(
                 _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
             ) -> ReplicaFetchRequestBuilder<'a, 'b, A> {
@@ -9398,6 +9422,7 @@ pub mod corelog {
                 ds.field("entries", &self.entries());
                 ds.field("forgotten", &self.forgotten());
                 ds.field("cleaned", &self.cleaned());
+                ds.field("catch_up_pause_us", &self.catch_up_pause_us());
                 ds.finish()
             }
         }

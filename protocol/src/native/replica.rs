@@ -54,6 +54,9 @@ pub struct ReplicaFetchRequest<'a> {
     pub entries: &'a [ReplicaFetchEntry],
     /// Partitions that the follower no longer replicates.
     pub forgotten: &'a [TopicPartition],
+    /// For this many microseconds, the leader should read nothing from disk for replicas outside
+    /// the ISR. Older releases send 0 and ignore it.
+    pub catch_up_pause_us: u32,
 }
 
 /// The leader's update for one partition.
@@ -181,6 +184,7 @@ impl ReplicaFetchRequest<'_> {
                 entries,
                 forgotten,
                 cleaned,
+                catch_up_pause_us: self.catch_up_pause_us,
             };
             generated::ReplicaFetchRequest::create(builder, &fields)
         })
@@ -233,6 +237,11 @@ impl<'a> ReplicaFetchRequestView<'a> {
     /// Returns [`ReplicaFetchRequest::bytes_max`].
     pub fn bytes_max(&self) -> u32 {
         self.table.bytes_max()
+    }
+
+    /// Returns [`ReplicaFetchRequest::catch_up_pause_us`].
+    pub fn catch_up_pause_us(&self) -> u32 {
+        self.table.catch_up_pause_us()
     }
 
     /// Returns [`ReplicaFetchRequest::entries`].

@@ -7,11 +7,15 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use runtime::{LIST_PAGE_OBJECTS, ObjectBackend, ObjectError, ObjectFuture, ObjectInfo};
+use runtime::{
+    LIST_PAGE_OBJECTS, LocalObject, ObjectBackend, ObjectError, ObjectFuture, ObjectInfo,
+    ObjectWriter,
+};
 
 use crate::Executor;
 
@@ -19,14 +23,15 @@ use crate::Executor;
 /// that the leftovers of a crash are deleted like other orphans.
 const TEMPORARY: &str = ".tmp";
 
+#[derive(Clone)]
 pub(crate) struct Directory {
-    executor: Executor,
+    executor: Arc<Executor>,
     root: PathBuf,
 }
 
 impl Directory {
-    pub(crate) const fn new(executor: Executor, root: PathBuf) -> Self {
-        Self { executor, root }
+    pub(crate) fn new(executor: Executor, root: PathBuf) -> Self {
+        Self { executor: Arc::new(executor), root }
     }
 
     fn run<T: Send + 'static>(
@@ -55,27 +60,58 @@ impl Directory {
     }
 }
 
+/// An object under its temporary name.
+struct Temporary {
+    file: File,
+    path: PathBuf,
+    final_path: PathBuf,
+}
+
+impl Temporary {
+    fn create(root: &Path, key: &str) -> io::Result<Self> {
+        let (final_path, path) = (root.join(key), root.join(format!("{key}{TEMPORARY}")));
+        // Objects hold records and credentials. Brokers on other hosts may share a group.
+        fs::DirBuilder::new().recursive(true).mode(0o770).create(path.parent().unwrap_or(root))?;
+        let file =
+            File::options().write(true).create(true).truncate(true).mode(0o660).open(&path)?;
+        Ok(Self { file, path, final_path })
+    }
+
+    fn append(&self, root: &Path, pieces: &[Bytes], is_last: bool) -> io::Result<()> {
+        pieces.iter().try_for_each(|piece| (&self.file).write_all(piece))?;
+        if !is_last {
+            return self.file.sync_data();
+        }
+        self.file.sync_all()?;
+        fs::rename(&self.path, &self.final_path)?;
+        // Another thread may have created a directory and not yet synced its parent.
+        let mut parents = self.path.ancestors().skip(1).take_while(|it| it.starts_with(root));
+        parents.try_for_each(|directory| File::open(directory)?.sync_all())
+    }
+}
+
+struct Writer(Directory, Arc<Temporary>);
+
+impl ObjectWriter for Writer {
+    fn append(&self, pieces: Vec<Bytes>, is_last: bool) -> ObjectFuture<()> {
+        let object = Arc::clone(&self.1);
+        self.0.run(move |root| object.append(root, &pieces, is_last))
+    }
+}
+
 impl ObjectBackend for Directory {
     fn put(&self, key: String, pieces: Vec<Bytes>) -> ObjectFuture<()> {
+        self.run(move |root| Temporary::create(root, &key)?.append(root, &pieces, true))
+    }
+
+    fn create_local(&self, key: String, near: PathBuf) -> ObjectFuture<Option<LocalObject>> {
+        let directory = self.clone();
         self.run(move |root| {
-            let (path, temporary) = (root.join(&key), root.join(format!("{key}{TEMPORARY}")));
-            // Objects hold records and credentials. Brokers on other hosts may share a group.
-            fs::DirBuilder::new()
-                .recursive(true)
-                .mode(0o770)
-                .create(path.parent().unwrap_or(root))?;
-            let mut file = File::options()
-                .write(true)
-                .create(true)
-                .truncate(true)
-                .mode(0o660)
-                .open(&temporary)?;
-            pieces.iter().try_for_each(|piece| file.write_all(piece))?;
-            file.sync_all()?;
-            fs::rename(&temporary, &path)?;
-            // Another thread may have created a directory and not yet synced its parent.
-            let mut parents = path.ancestors().skip(1).take_while(|it| it.starts_with(root));
-            parents.try_for_each(|directory| File::open(directory)?.sync_all())
+            if root.metadata()?.dev() != near.metadata()?.dev() {
+                return Ok(None);
+            }
+            let object = Arc::new(Temporary::create(root, &key)?);
+            Ok(Some(Box::new(Writer(directory, object)) as LocalObject))
         })
     }
 

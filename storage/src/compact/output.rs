@@ -13,6 +13,7 @@ use crate::log::Log;
 use crate::log::state::{BatchPlacement, LogState, SegmentState};
 use crate::segment::SegmentName;
 use crate::segment::index::{IndexPage, SegmentIdentity};
+use crate::store::scheduler::Work;
 use crate::store::{StoreInner, count};
 
 /// Size of each write. Small enough that a journal write queued behind it is not delayed for long.
@@ -98,7 +99,7 @@ impl SegmentWriter {
     async fn write(&mut self) -> io::Result<()> {
         let bytes = self.chunk.len();
         let write = self.file.write_chunk(&self.chunk, 0..bytes, u64::from(self.position));
-        self.store.in_background(bytes, write).await?;
+        self.store.in_background(Work::Write, bytes, write).await?;
         count(&self.store.counters.compact_out_bytes, bytes as u64);
         self.position += bytes as u32;
         self.chunk = self.store.world.chunk(WRITE_BYTES);
@@ -125,7 +126,7 @@ impl SegmentWriter {
             let chunk = self.store.world.chunk(PAGE_BYTES);
             chunk.push(page).map_err(|_full| io::ErrorKind::OutOfMemory)?;
             let write = index.write_chunk(&chunk, 0..PAGE_BYTES, (number * PAGE_BYTES) as u64);
-            self.store.in_background(PAGE_BYTES, write).await?;
+            self.store.in_background(Work::Write, PAGE_BYTES, write).await?;
             self.store.world.yield_if_needed().await;
         }
         self.store.sync(&index).await?;

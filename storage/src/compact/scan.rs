@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use protocol::batch::compress::{DECOMPRESSED_BYTES_MAX, decompress};
 use protocol::batch::{CheckedBatch, Compression};
-use runtime::Nanos;
 
 use crate::compact::CompactionError;
 use crate::error::ReadError;
@@ -15,21 +14,12 @@ use crate::log::disk::Regions;
 use crate::log::state::SegmentState;
 use crate::store::StoreInner;
 
-/// Read size while clients are appending. It bounds how long their writes wait behind a read.
+/// Read size while clients are appending. It bounds how long the work on one read holds the shard.
 const SMALL_READ_BYTES: usize = 64 << 10;
 /// Read size while no client is appending. Larger reads cost less per byte.
 const READ_BYTES: usize = 256 << 10;
 /// Batches of at least this size are decompressed and compressed on the blocking pool.
 const THREAD_FROM_BYTES: usize = 32 << 10;
-/// While clients are appending, compaction pauses this many times as long as it worked. The 5 %
-/// duty cycle keeps compaction out of the p99 latency.
-const PAUSE_FACTOR: u32 = 19;
-/// The pause factor once compaction has been behind for `BEHIND_AFTER`, so that the disk does not
-/// fill up.
-const PAUSE_FACTOR_BEHIND: u32 = 4;
-const BEHIND_AFTER: Duration = Duration::from_secs(300);
-/// Upper bound for one compaction pause.
-const PAUSE_MAX: Duration = Duration::from_millis(50);
 /// Bounds for one rate-limiting sleep. A changed limit takes effect after at most the upper bound.
 const THROTTLE_SLEEP_MIN: Duration = Duration::from_millis(10);
 const THROTTLE_SLEEP_MAX: Duration = Duration::from_secs(1);
@@ -85,10 +75,8 @@ pub(crate) async fn compress_batch(
     store.world.blocking(move || filtered.encode().ok()).await.ok().flatten()
 }
 
-/// Throttles compaction in favour of appends and to the configured I/O rate.
+/// Yields the shard to clients, and limits compaction to the configured I/O rate.
 pub(crate) struct Throttle {
-    since: Nanos,
-    batches: u64,
     /// The current read size.
     read_bytes: usize,
     /// Total bytes that compaction had read and written at the last pause.
@@ -99,36 +87,15 @@ pub(crate) struct Throttle {
 
 impl Throttle {
     pub(crate) fn new(store: &StoreInner) -> Self {
-        let (since, batches) = (store.world.now(), store.counters.batches.get());
-        Self {
-            since,
-            batches,
-            read_bytes: SMALL_READ_BYTES,
-            io_bytes: io_bytes(store),
-            debt_bytes: 0.0,
-        }
+        Self { read_bytes: SMALL_READ_BYTES, io_bytes: io_bytes(store), debt_bytes: 0.0 }
     }
 
-    /// Yields after a unit of work, and sleeps if clients are appending.
+    /// Yields after a unit of work. The store's scheduler paces the reads and writes.
     pub(crate) async fn pause(&mut self, store: &StoreInner) -> Result<(), CompactionError> {
-        let took = store.world.now().since(self.since);
-        let appended = store.counters.batches.get();
-        if appended == self.batches {
-            self.read_bytes = READ_BYTES;
-            store.world.yield_now().await;
-        } else {
-            self.read_bytes = SMALL_READ_BYTES;
-            let is_behind = store
-                .compaction
-                .busy_since
-                .get()
-                .is_some_and(|since| store.world.now().since(since) > BEHIND_AFTER);
-            let factor = if is_behind { PAUSE_FACTOR_BEHIND } else { PAUSE_FACTOR };
-            store.world.sleep((took * factor).min(PAUSE_MAX)).await;
-        }
+        let is_idle = store.piece_bytes() == usize::MAX;
+        self.read_bytes = if is_idle { READ_BYTES } else { SMALL_READ_BYTES };
+        store.world.yield_until_idle().await;
         self.limit_rate(store).await;
-        self.batches = store.counters.batches.get();
-        self.since = store.world.now();
         if store.rejects_writes() { Err(CompactionError::Changed) } else { Ok(()) }
     }
 

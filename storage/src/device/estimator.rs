@@ -132,7 +132,7 @@ impl Estimator {
             stated: limits(|budget| budget.is_stated),
             latency: self.latency,
             is_bandwidth_bound: self.is_bandwidth_bound,
-            queued: Duration::ZERO,
+            ..DeviceStats::default()
         }
     }
 

@@ -435,7 +435,7 @@ impl Log {
         range: Range<u32>,
     ) -> Result<ReadBlock, ReadError> {
         let file = store.read_file(self, base).await.map_err(io_error)?;
-        let block = store.read_between_groups(file, range).await.map_err(io_error)?;
+        let block = store.read_in_background(file, range).await.map_err(io_error)?;
         count(&store.counters.read_bytes, block.len() as u64);
         Ok(block)
     }

@@ -294,10 +294,14 @@ impl StoreInner {
             return Err(io::ErrorKind::StorageFull.into());
         }
         let path = self.paths.ring(slot);
-        let options = OpenOptions { create: true, write: true, synchronous: true };
+        // Each synchronous write of zeros would commit the file system's journal.
+        let options = OpenOptions { create: true, write: true, synchronous: false };
         let file = self.disk.open(&path, options).await?;
         file.allocate(file_bytes).await?;
         self.zero_paced(&file, file_bytes, is_awaited).await?;
+        file.sync().await?;
+        file.close().await?;
+        let file = self.disk.open(&path, OpenOptions { synchronous: true, ..options }).await?;
         init::mark_unused(&self.world, &file).await?;
         file.sync().await?;
         self.disk.sync_dir(&self.paths.shard).await?;

@@ -1,16 +1,13 @@
-//! Keeps a store's I/O within the budgets of its [`Device`](crate::Device).
+//! Keeps a store's journal within the budgets of its [`Device`](crate::Device).
 //!
-//! Journal groups come first. They wait only where a later write can carry more records for the
-//! same budget. Segment flushes get what journal groups leave, and reads, compaction and scrubbing
-//! get the rest. Both classes have a guaranteed share. While no budget is known, nothing waits.
+//! Journal groups wait only where a later write can carry more records for the same budget. While
+//! no budget is known, none waits. All other I/O gets what they leave (`scheduler.rs`).
 
-use std::cell::Cell;
 use std::time::Duration;
 
 use runtime::Nanos;
-use runtime::sync::Semaphore;
 
-use crate::device::{Cost, GroupSample};
+use crate::device::GroupSample;
 use crate::store::StoreInner;
 use crate::store::gather::{GroupItem, PendingGroup};
 use crate::store::stats::add;
@@ -33,47 +30,12 @@ const CREDIT_MAX: u8 = 16;
 const DIRECT_BYTES_MIN: u32 = 12 << 10;
 /// The share of the operation budget that direct writes of small runs may use.
 const DIRECT_OPERATIONS_SHARE: f64 = 0.8;
-/// How often an operation that waits for the budgets checks whether it has become urgent.
-const URGENCY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A shard is CPU bound if it was busy for this share of an interval of at least [`CPU_INTERVAL`].
 const CPU_BOUND_SHARE: f64 = 0.6;
 const CPU_INTERVAL: Duration = Duration::from_millis(100);
 /// It is also CPU bound if it was preempted, or held by a long poll, for this part of the window.
 const STALLED_MAX: Duration = Duration::from_millis(100);
 const STALL_WINDOW: Duration = Duration::from_millis(500);
-
-/// The class of I/O that can wait.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Priority {
-    /// Writes that keep the journal and memory from filling up.
-    Flush,
-    /// Reads of uncached records, compaction and scrubbing.
-    Background,
-}
-
-impl Priority {
-    /// How far the budgets may be overdrawn when I/O of this class starts.
-    const fn tolerance(self) -> Duration {
-        match self {
-            Self::Flush => Duration::from_millis(6),
-            Self::Background => Duration::from_millis(1),
-        }
-    }
-}
-
-/// A store's state for pacing.
-pub(crate) struct BudgetState {
-    /// One queue per [`Priority`]. Only the first task in a queue polls the budgets.
-    queues: [Semaphore; 2],
-    /// The time and the shard's busy time at the last check, and whether it was CPU bound.
-    cpu: Cell<(Nanos, Duration, bool)>,
-}
-
-impl BudgetState {
-    pub(crate) fn new() -> Self {
-        Self { queues: [Semaphore::new(1), Semaphore::new(1)], cpu: Cell::default() }
-    }
-}
 
 /// Decides when the journal writer takes its next group.
 #[derive(Default)]
@@ -184,67 +146,13 @@ impl DirectWritePolicy {
 }
 
 impl StoreInner {
-    /// Runs one disk operation of `bytes` once the budgets allow it. The wait ends early when
-    /// `is_urgent` returns true.
-    pub(crate) async fn within_budget<T>(
-        &self,
-        (priority, bytes): (Priority, usize),
-        is_urgent: impl Fn() -> bool,
-        operation: impl Future<Output = T>,
-    ) -> T {
-        let device = &self.config.device;
-        let cost = Cost { operations: bytes.div_ceil(OPERATION_BYTES) as u64, bytes: bytes as u64 };
-        if device.is_limited() {
-            // An urgent operation must not queue behind operations that can wait.
-            let _first = match is_urgent() {
-                true => None,
-                false => Some(self.budget.queues[priority as usize].acquire(1).await),
-            };
-            let since = self.world.now();
-            while !self.rejects_writes() && !is_urgent() {
-                let now = self.world.now();
-                let guaranteed_at = match priority {
-                    Priority::Flush => device.flush_guaranteed_at(),
-                    Priority::Background => device.background_guaranteed_at(),
-                };
-                let until_free = device.free_at().since(now).saturating_sub(priority.tolerance());
-                let wait = until_free.min(guaranteed_at.since(now));
-                if wait.is_zero() {
-                    break;
-                }
-                self.world.sleep(wait.min(URGENCY_POLL_INTERVAL)).await;
-            }
-            let now = self.world.now();
-            add(&self.counters.background_wait_nanos, now.since(since).as_nanos() as u64);
-            match priority {
-                Priority::Flush => device.charge_flush(now, cost),
-                Priority::Background => device.charge_background(now, cost),
-            }
-        }
-        let outcome = operation.await;
-        match priority {
-            Priority::Flush => device.record(self.world.now(), cost),
-            Priority::Background => device.record_background(self.world.now(), cost),
-        }
-        outcome
-    }
-
-    /// Like [`Self::within_budget`], for an operation that is never urgent.
-    pub(crate) async fn in_background<T>(
-        &self,
-        bytes: usize,
-        operation: impl Future<Output = T>,
-    ) -> T {
-        self.within_budget((Priority::Background, bytes), || false, operation).await
-    }
-
     /// Reports a journal group that was written to the device model.
     pub(crate) fn record_group(&self, now: Nanos, group: GroupSample) {
         self.config.device.record_group(now, group, || self.is_cpu_bound(now));
     }
 
     fn is_cpu_bound(&self, now: Nanos) -> bool {
-        let (since, busy_before, was_bound) = self.budget.cpu.get();
+        let (since, busy_before, was_bound) = self.cpu_check.get();
         if now.since(since) < CPU_INTERVAL {
             return was_bound;
         }
@@ -255,7 +163,7 @@ impl StoreInner {
         let stalled: Duration = recent.map(|it| it.span.end.since(it.span.start)).sum();
         let is_bound = stalled > STALLED_MAX
             || busy.saturating_sub(busy_before) > now.since(since).mul_f64(CPU_BOUND_SHARE);
-        self.budget.cpu.set((now, busy, is_bound));
+        self.cpu_check.set((now, busy, is_bound));
         is_bound
     }
 }

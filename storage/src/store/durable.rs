@@ -24,6 +24,8 @@ pub(crate) struct InFlightGroup {
     pub(crate) end: u64,
     /// Bytes of records and entries, including those written directly to segments.
     pub(crate) bytes: usize,
+    /// The part of them that are records of logs which are not catching up.
+    pub(crate) foreground_bytes: u64,
     /// The journal write and the direct segment writes.
     pub(crate) cost: Cost,
     pub(crate) done: bool,
@@ -54,7 +56,7 @@ impl StoreInner {
         {
             group.done = true;
             let took = now.since(group.since);
-            self.catch_up.on_group_written(now, group.bytes);
+            self.record_foreground(group.since, now, group.foreground_bytes);
             let (since, cost, appended_bytes) = (group.since, group.cost, group.bytes as u64);
             self.record_group(now, GroupSample { since, cost, appended_bytes });
             self.durability.last_group_latency.set(took);

@@ -18,7 +18,7 @@ use crate::log::Log;
 use crate::store::StoreInner;
 use crate::store::gather::PendingRun;
 use crate::store::ring::Generation;
-use crate::store::round::{FlushDepth, ROUND_BYTES};
+use crate::store::round::{FlushDepth, NEW_FILE_BYTES, ROUND_BYTES};
 use crate::store::stats::add;
 
 /// Maximum number of cached chunks that an append tries to evict when the cache is full.
@@ -229,10 +229,12 @@ impl StoreInner {
         depth: FlushDepth,
     ) -> io::Result<()> {
         while !logs.is_empty() {
-            let mut bytes = 0;
+            let (mut bytes, mut files_bytes) = (0, 0);
+            let piece = if self.is_paced(depth) { self.piece_bytes() } else { usize::MAX };
             let fits = |log: &&Log| {
-                let fits = bytes < ROUND_BYTES;
+                let fits = bytes < ROUND_BYTES && files_bytes < piece;
                 bytes = log.unsubmitted_bytes().saturating_add(bytes);
+                files_bytes += if log.needs_dir() { NEW_FILE_BYTES } else { 0 };
                 fits
             };
             let count = logs.iter().take(self.files.round_segments).take_while(fits).count();

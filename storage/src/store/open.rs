@@ -20,7 +20,6 @@ use crate::journal::superblock::{ChainLink, PageError, RingState, Superblock};
 use crate::limits::{BLOCK_BYTES, PAGE_BYTES, RING_SLOTS_MAX, SUPERBLOCK_COPIES};
 use crate::log::disk::ReadCache;
 use crate::manifest::Manifest;
-use crate::store::catch_up::ReadScheduler;
 use crate::store::files::{OpenFiles, Paths};
 use crate::store::gather::PendingGroups;
 use crate::store::pace::FlushPacer;
@@ -29,6 +28,7 @@ use crate::store::report::{RecoveryReport, RecoveryRule};
 use crate::store::ring::{Generation, Ring};
 use crate::store::scan::scan_ring;
 use crate::store::schedule::RetentionSchedule;
+use crate::store::scheduler::Scheduler;
 use crate::store::stats::Counters;
 use crate::store::{
     Durability, Health, JournalState, Memory, Store, StoreInner, flush, init, writer,
@@ -437,8 +437,8 @@ fn make_inner(
         by_id: RefCell::default(),
         deleting: RefCell::default(),
         next_log: Cell::new(1),
-        catch_up: ReadScheduler::new(),
-        budget: super::budget::BudgetState::new(),
+        scheduler: Scheduler::new(),
+        cpu_check: Cell::default(),
         files: OpenFiles::new(config.open_files_max),
         topic_dirs: RefCell::default(),
         producers: Cell::new(0),

@@ -18,7 +18,8 @@ use runtime::sync::Semaphore;
 use runtime::{Chunk, File, Nanos};
 
 use crate::store::StoreInner;
-use crate::store::budget::{self, Priority};
+use crate::store::budget;
+use crate::store::scheduler::Work;
 use crate::store::writer::check_write_outcome;
 
 /// Size of one paced write. Larger ones would delay journal writes.
@@ -99,6 +100,11 @@ impl StoreInner {
         Some(pause)
     }
 
+    /// Whether the flush pass that frees journal files has time to spare.
+    pub(crate) fn can_flush_wait(&self) -> bool {
+        self.pause().is_some() && !self.must_exceed_budget()
+    }
+
     /// Whether appends are about to wait for the flusher, or already do.
     fn is_flush_urgent(&self) -> bool {
         self.memory.unflushed.get() > self.config.unflushed_bytes / 8 * 7
@@ -119,9 +125,8 @@ impl StoreInner {
         range: Range<usize>,
         position: u64,
     ) -> io::Result<()> {
-        let (class, write) =
-            ((Priority::Flush, range.len()), file.write_chunk(chunk, range, position));
-        check_write_outcome(self.within_budget(class, || self.must_exceed_budget(), write).await)
+        let (class, write) = ((Work::Flush, range.len()), file.write_chunk(chunk, range, position));
+        check_write_outcome(self.schedule(class, || self.must_exceed_budget(), write).await)
     }
 
     /// Writes part of a memory chunk to a segment, in paced pieces if pacing is enabled.
@@ -214,8 +219,8 @@ impl StoreInner {
             if at > 0 && !is_behind() {
                 self.world.sleep(PAUSE_MAX / 2).await;
             }
-            let class = (Priority::Flush, (end - at) as usize);
-            self.within_budget(class, is_behind, file.zero(at..end)).await?;
+            let class = (Work::Flush, (end - at) as usize);
+            self.schedule(class, is_behind, file.zero(at..end)).await?;
         }
         Ok(())
     }

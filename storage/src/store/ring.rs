@@ -141,7 +141,9 @@ impl Ring {
 
     /// Whether a journal file should be added now, given `busy` logs with unflushed data.
     pub(crate) fn wants_growth(&self, busy: usize) -> bool {
-        self.may_grow(busy) && self.free.len() < self.slots() / 2
+        // In a small journal, a release is due before half of the files are in use.
+        let is_crowded = self.bytes() < busy as u64 * LAP_BYTES && self.wants_release();
+        self.may_grow(busy) && (is_crowded || self.free.len() < self.slots() / 2)
     }
 
     /// Whether the journal is below its target size for `busy` logs with unflushed data. With more

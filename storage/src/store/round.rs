@@ -19,6 +19,7 @@ use crate::log::tail::{SegmentTail, WritePiece};
 use crate::segment::index::{IndexPage, SegmentIdentity};
 use crate::store::StoreInner;
 use crate::store::prepare::SegmentReservation;
+use crate::store::scheduler::Work;
 use crate::store::stats::add;
 use crate::store::writer::join_all;
 
@@ -26,6 +27,8 @@ use crate::store::writer::join_all;
 const WRITE_WIDTH: usize = 32;
 /// Maximum bytes per segment and flush round, so that other logs are not delayed for long.
 pub(crate) const ROUND_BYTES: u32 = 16 << 20;
+/// The scheduler counts a new file as this many bytes: its inode, its directory and their entries.
+pub(crate) const NEW_FILE_BYTES: usize = 8 << 10;
 /// Pieces below this average size are coalesced before they are written.
 const PIECE_BYTES_SMALL: usize = 64 << 10;
 /// Size of the buffer into which small pieces are coalesced.
@@ -131,7 +134,12 @@ impl StoreInner {
         });
         join_all(writers).await?;
         let mut round = round.into_inner();
-        let synced = self.sync_all(&round.files, round.dirs.into_iter().collect()).await;
+        let new_files = (Work::Create, round.dirs.len() * NEW_FILE_BYTES);
+        let sync = self.sync_all(&round.files, round.dirs.into_iter().collect());
+        let synced = match new_files.1 > 0 && self.is_paced(depth) {
+            true => self.schedule(new_files, || !self.is_paced(depth), sync).await,
+            false => sync.await,
+        };
         for written in &mut round.written {
             self.finish_segment_write(written, synced.is_ok());
         }
@@ -145,6 +153,11 @@ impl StoreInner {
             self.wait_for_older_writes(written).await?;
         }
         Ok(round.failure)
+    }
+
+    /// Whether a flush to `depth` may wait for the producers.
+    pub(crate) fn is_paced(&self, depth: FlushDepth) -> bool {
+        matches!(depth, FlushDepth::Below(_)) && self.can_flush_wait()
     }
 
     /// Creates all missing partition directories with one blocking call.

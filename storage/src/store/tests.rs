@@ -17,7 +17,6 @@ use crate::{
 
 mod budget;
 mod cache;
-mod catch_up;
 mod flusher;
 mod index;
 mod journal;
@@ -26,6 +25,7 @@ mod producers;
 mod read_ahead;
 mod recreate;
 mod reshard;
+mod scheduler;
 mod transactions;
 mod write_cache;
 

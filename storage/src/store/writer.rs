@@ -54,6 +54,7 @@ struct EncodedGroup {
     payload_bytes: usize,
     /// Total bytes, including those written directly to segments.
     all_bytes: usize,
+    foreground_bytes: u64,
     previous_count: u32,
     entry_count: u32,
     rows: Vec<TableRow>,
@@ -225,6 +226,7 @@ fn build(inner: &Rc<StoreInner>, pending_group: PendingGroup) -> EncodedGroup {
         chunk: inner.world.chunk(GROUP_HEADER_BYTES + table_bytes + pending_group.bytes + 512),
         payload_bytes: 0,
         all_bytes: pending_group.bytes,
+        foreground_bytes: 0,
         previous_count: rows_before.len() as u32,
         entry_count: 0,
         rows: rows_before,
@@ -314,6 +316,9 @@ fn add_run(
             encoded.large_runs.push(data);
         }
         encoded.entry_count += 1;
+    }
+    if !log.is_catching_up() {
+        encoded.foreground_bytes += u64::from(to - from);
     }
     encoded.rows.push(TableRow { log: run.log, first: run.first, next: run.next });
     encoded.marks.push((log.clone(), run.segment, start, to));
@@ -453,11 +458,15 @@ fn submit(
     let Cost { operations, bytes } = encoded.direct_cost;
     let cost = Cost { operations: operations + 1, bytes: bytes + encoded.chunk.len() as u64 };
     inner.config.device.charge(since, cost);
+    if encoded.foreground_bytes > 0 {
+        inner.config.device.window().begin_write();
+    }
     inner.journal.in_flight.borrow_mut().push_back(InFlightGroup {
         sequence,
         since,
         end: header.end(),
         bytes: encoded.all_bytes,
+        foreground_bytes: encoded.foreground_bytes,
         cost,
         done: false,
         runs: encoded.runs,

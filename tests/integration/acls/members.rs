@@ -158,6 +158,7 @@ fn s25_only_brokers_may_use_inter_broker_apis() {
         bytes_max: 1_000,
         entries: &[],
         forgotten: &[],
+        catch_up_pause_us: 0,
     };
     let mut peer = Peer::connect(port);
     let response = peer.request(&[], |encoder| fetch.encode(2, encoder).map(<[u8]>::to_vec));

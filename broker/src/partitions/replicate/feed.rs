@@ -55,14 +55,22 @@ pub(crate) struct PartitionUpdate {
     pub(crate) pieces: Vec<RecordSlice>,
 }
 
+/// What a session tells its feeds on other shards, as [`Nanos`].
+#[derive(Default)]
+pub(crate) struct SessionTimes {
+    /// When a request last showed that the follower is connected.
+    pub(super) last_request: AtomicU64,
+    /// Until when the follower wants no reads from disk for replicas outside the ISR.
+    pub(super) catch_up_paused_until: AtomicU64,
+}
+
 /// Collects the records and offset changes to send to one follower connection from this shard.
 pub(crate) struct Feed {
     shard: Weak<Shard>,
     peer: PeerIdentity,
     /// The shard that serves the follower's connection.
     served_by: ShardId,
-    /// When a request last showed that the follower is connected, as [`Nanos`].
-    last_request: Arc<AtomicU64>,
+    times: Arc<SessionTimes>,
     readers: RefCell<Map<TopicPartition, Reader>>,
     ready: RefCell<VecDeque<TopicPartition>>,
     /// Pending error and divergence responses for partitions that cannot be replicated.
@@ -83,13 +91,13 @@ impl Feed {
         shard: &Rc<Shard>,
         peer: PeerIdentity,
         served_by: ShardId,
-        last_request: Arc<AtomicU64>,
+        times: Arc<SessionTimes>,
     ) -> Rc<Self> {
         Rc::new(Self {
             shard: Rc::downgrade(shard),
             peer,
             served_by,
-            last_request,
+            times,
             readers: RefCell::default(),
             ready: RefCell::default(),
             errors: RefCell::default(),
@@ -120,7 +128,7 @@ impl Feed {
 
     /// The time since the follower's last request.
     fn silence(&self, now: Nanos) -> Duration {
-        now.since(Nanos::ZERO + Duration::from_nanos(self.last_request.load(Ordering::Relaxed)))
+        now.since(Nanos::new(self.times.last_request.load(Ordering::Relaxed)))
     }
 
     /// Handles a follower's position in a partition. If `wants_records` is set, sending continues

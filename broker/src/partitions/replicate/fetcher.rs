@@ -58,6 +58,8 @@ pub(super) struct Fetcher {
     newly_durable: RefCell<BTreeSet<TopicPartition>>,
     became_durable: Notify,
     last_logged: Cell<Option<Nanos>>,
+    /// Until when the disk should get no more records of replicas that are catching up.
+    pub(super) catch_up_paused_until: Cell<Nanos>,
     /// When the leader last responded.
     last_response: Cell<Option<Nanos>>,
 }
@@ -143,6 +145,7 @@ impl Shard {
             newly_durable: RefCell::default(),
             became_durable: Notify::new(),
             last_logged: Cell::new(None),
+            catch_up_paused_until: Cell::new(Nanos::ZERO),
             last_response: Cell::new(None),
         });
         self.replication.fetchers.borrow_mut().insert(leader, Rc::clone(&fetcher));
@@ -304,12 +307,17 @@ impl Fetcher {
         (entries, gone)
     }
 
+    fn catch_up_pause_us(&self, shard: &Shard) -> u32 {
+        let pause = self.catch_up_paused_until.get().since(shard.world.polled_at());
+        u32::try_from(pause.as_micros()).unwrap_or(u32::MAX)
+    }
+
     /// Sends a fetch that carries the due positions, and returns the future of its response.
     async fn send_fetch(&self, shard: &Shard, peer: &Peer) -> ResponseFuture {
         let (entries, gone) = self.take_due(shard.world.now());
         let wait_ms = u32::try_from(FETCH_MAX_WAIT.as_millis()).ok();
         let (broker, broker_epoch) = registration(shard);
-        let peer = peer.clone();
+        let (peer, catch_up_pause_us) = (peer.clone(), self.catch_up_pause_us(shard));
         let mut in_flight: ResponseFuture = Box::pin(async move {
             let (entries, forgotten) = (&entries[..], &gone[..]);
             let bytes_max = BYTES_MAX;
@@ -320,6 +328,7 @@ impl Fetcher {
                 bytes_max,
                 entries,
                 forgotten,
+                catch_up_pause_us,
             };
             let call =
                 peer.call(FETCH_MAX_WAIT + REQUEST_TIMEOUT, Vec::new(), |correlation, encoder| {
@@ -379,6 +388,7 @@ impl Fetcher {
                     bytes_max,
                     entries,
                     forgotten,
+                    catch_up_pause_us: self.catch_up_pause_us(shard),
                 };
                 let try_send = || {
                     peer.send_one_way(Vec::new(), |correlation, encoder| {

@@ -52,6 +52,8 @@ pub(crate) struct FollowerLog {
     reported_start: Cell<Offset>,
     /// Whether the metadata has had this replica outside the ISR in this leader epoch.
     was_out_of_sync: Cell<bool>,
+    /// How many offsets the log was behind the high watermark after the last response.
+    lag: Cell<i64>,
     /// Whether replication of this partition has stopped.
     has_ended: Cell<bool>,
     /// Notified when the high watermark advances or replication stops.
@@ -106,6 +108,7 @@ impl FollowerLog {
             start_before_trim: Cell::new(None),
             reported_start: Cell::new(Offset::ZERO),
             was_out_of_sync: Cell::new(false),
+            lag: Cell::new(i64::MAX),
             has_ended: Cell::new(false),
             changed: Notify::new(),
             fetcher: Rc::downgrade(fetcher),
@@ -141,6 +144,7 @@ impl FollowerLog {
     /// all deleted has no epoch, and would lose to any outdated replica in a quorum recovery.
     /// Joining the ISR proves that it has reached the start of the leader's epoch.
     pub(super) fn set_in_sync(&self, is_in_sync: bool) {
+        self.log.set_catching_up(!is_in_sync);
         let has_joined = self.was_out_of_sync.replace(!is_in_sync) && is_in_sync;
         let is_emptied = self.log.is_empty() && self.log.log_end_offset() > Offset::ZERO;
         if has_joined
@@ -223,6 +227,7 @@ impl FollowerLog {
             FollowerAction::Append => match self.append(shard, epoch, (batches, response)).await {
                 Ok(()) => {
                     self.expected.set(outcome.next);
+                    self.pace_catch_up(shard, fetcher, outcome);
                     self.update_offsets(shard, &state);
                 }
                 Err(error) => {
@@ -255,6 +260,19 @@ impl FollowerLog {
                 self.truncate(shard, fetcher, FollowerAction::RestartAt(start), batches);
             }
             FollowerAction::BackOff | FollowerAction::Ignore => fetcher.retry_later(shard, self),
+        }
+    }
+
+    /// Charges the disk's scheduler for the appended bytes of a replica outside the ISR. Only the
+    /// part that reduced the lag counts, so that the replica always outruns its producers.
+    fn pace_catch_up(&self, shard: &Shard, fetcher: &Fetcher, outcome: &ReplicaFetchOutcome) {
+        let lag = (outcome.high_watermark.get() - outcome.next.get()).max(0);
+        let gained = self.lag.replace(lag) - lag;
+        let appended = outcome.next.get() - outcome.from.get();
+        if self.was_out_of_sync.get() && gained > 0 && appended > 0 {
+            let share = gained.min(appended) as f64 / appended as f64;
+            let bytes = (f64::from(outcome.batch_bytes) * share) as usize;
+            fetcher.catch_up_paused_until.set(shard.store.charge_catch_up(bytes));
         }
     }
 
@@ -495,6 +513,7 @@ impl FollowerLog {
     /// Stops replicating the partition.
     pub(super) fn end(&self) {
         self.has_ended.set(true);
+        self.log.set_catching_up(false);
         self.changed.notify_all();
         self.log.notify_watchers();
         self.log.set_observer(None);

@@ -5,7 +5,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,13 +15,15 @@ use runtime::sync::Notify;
 use runtime::{Nanos, ShardId};
 
 use super::Replication;
-use super::feed::{Feed, PartitionUpdate};
+use super::feed::{Feed, PartitionUpdate, SessionTimes};
 use super::leader::{PeerIdentity, SILENCE_MAX};
 use crate::partitions::response::RecordSlice;
 use crate::shard::Shard;
 
 /// Maximum bytes of batches in one response; a single batch may exceed it.
 const RESPONSE_BYTES_MAX: usize = 8 << 20;
+/// The longest pause that a follower can ask for.
+const CATCH_UP_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The timing of the fetches on one connection.
 #[derive(Clone, Copy)]
@@ -52,8 +54,7 @@ pub(crate) struct Session {
     shard: Weak<Shard>,
     /// The session id, which increases with every connection that this broker accepts.
     number: u64,
-    /// When a request last showed that the follower is connected, as [`Nanos`]. The feeds read it.
-    last_request: Arc<AtomicU64>,
+    times: Arc<SessionTimes>,
     fetches: Cell<FetchHistory>,
     /// The shards that have a feed for this session.
     owners: RefCell<BTreeSet<ShardId>>,
@@ -116,7 +117,7 @@ impl Session {
         let session = Rc::new(Self {
             shard: Rc::downgrade(shard),
             number: newest.get(),
-            last_request: Arc::default(),
+            times: Arc::default(),
             fetches: Cell::new(FetchHistory { last: shard.world.now(), late_in_a_row: 0 }),
             owners: RefCell::default(),
             ready_shards: RefCell::default(),
@@ -138,6 +139,12 @@ impl Session {
         PeerIdentity { broker, broker_epoch, session: self.number }
     }
 
+    /// Delays the next reads from disk for the follower's replicas outside the ISR.
+    pub(crate) fn pause_catch_up(&self, now: Nanos, pause: Duration) {
+        let until = now + pause.min(CATCH_UP_PAUSE_MAX);
+        self.times.catch_up_paused_until.store(until.get(), Ordering::Relaxed);
+    }
+
     /// Forwards a follower's positions to the shards that own the partitions, preserving call
     /// order.
     pub(crate) fn on_fetch(
@@ -153,7 +160,7 @@ impl Session {
             self.fetches.set(self.fetches.get().with_fetch_at(now));
         }
         if self.fetches.get().shows_connection(now) {
-            self.last_request.store(now.get(), Ordering::Relaxed);
+            self.times.last_request.store(now.get(), Ordering::Relaxed);
         }
         // A partition without an owning shard is rejected by this shard.
         let owner_of = |id| shard.view.owner(id).unwrap_or(shard.id);
@@ -167,12 +174,12 @@ impl Session {
                 entries.iter().filter(|it| owner_of(it.partition) == owner).copied().collect();
             let forgotten: Vec<TopicPartition> =
                 forgotten.iter().filter(|it| owner_of(**it) == owner).copied().collect();
-            let last_request = Arc::clone(&self.last_request);
+            let times = Arc::clone(&self.times);
             let deliver = move |target_shard: &Rc<Shard>| {
                 let mut feeds = target_shard.replication.feeds.borrow_mut();
                 let feed = feeds.entry((peer.session, served_by));
                 let feed = Rc::clone(
-                    feed.or_insert_with(|| Feed::new(target_shard, peer, served_by, last_request)),
+                    feed.or_insert_with(|| Feed::new(target_shard, peer, served_by, times)),
                 );
                 drop(feeds);
                 forgotten.iter().for_each(|id| feed.forget(*id));

@@ -11,7 +11,7 @@ pub(super) fn collect(shard: &Shard, page: &mut Page) {
     for (io, nanos) in
         [("journal", store.budget_wait_nanos), ("background", store.background_wait_nanos)]
     {
-        let help = "Time that disk I/O was delayed to stay within the disk's budgets.";
+        let help = "Time that disk I/O was delayed to stay within the disk's budgets, or to protect producers.";
         page.counter(
             "corelog_device_budget_wait_seconds_total",
             help,
@@ -58,6 +58,12 @@ pub(super) fn collect(shard: &Shard, page: &mut Page) {
         "1 while the disk's bandwidth limits producers, so that records bypass the journal.",
         &[],
         u8::from(device.is_bandwidth_bound).into(),
+    );
+    page.gauge(
+        "corelog_device_background_window_bytes",
+        "The bytes of background I/O that may be in flight while producers write.",
+        &[],
+        device.window_bytes as f64,
     );
     page.counter(
         "corelog_device_queued_seconds_total",

@@ -32,6 +32,10 @@ pub(super) fn handle(request: &Request<'_>) -> Result<RequestOutcome, NativeErro
     }
     let session = request.connection.session();
     let peer = session.peer_identity(broker, body.broker_epoch());
+    if body.catch_up_pause_us() > 0 {
+        let pause = Duration::from_micros(body.catch_up_pause_us().into());
+        session.pause_catch_up(shard.world.now(), pause);
+    }
     let positions = (body.entries().collect(), body.forgotten().collect());
     session.on_fetch(shard, peer, positions, body.wait_ms().is_some());
     let Some(wait_ms) = body.wait_ms() else { return Ok(RequestOutcome::NoResponse) };

@@ -10,23 +10,23 @@ use runtime::sim::{DiskBudget, Refill};
 use super::*;
 use crate::{Device, DeviceLimits};
 
-const MILLISECOND: Duration = Duration::from_millis(1);
-const SECOND: Duration = Duration::from_secs(1);
-const SLICES: Refill = Refill::Slices(Duration::from_millis(100));
+pub(super) const MILLISECOND: Duration = Duration::from_millis(1);
+pub(super) const SECOND: Duration = Duration::from_secs(1);
+pub(super) const SLICES: Refill = Refill::Slices(Duration::from_millis(100));
 const BUCKET: Refill = Refill::Bucket(Duration::from_millis(20));
 const AMPLE_BYTES: u32 = 125_000_000;
 
 /// Two stores that share a disk with 1 ms of latency, and the latencies of their appends.
 #[derive(Clone)]
-struct Volume {
-    world: World,
-    disk: SimDisk,
-    device: Device,
-    stores: Vec<Store>,
+pub(super) struct Volume {
+    pub(super) world: World,
+    pub(super) disk: SimDisk,
+    pub(super) device: Device,
+    pub(super) stores: Vec<Store>,
     latencies: Rc<RefCell<Vec<Duration>>>,
 }
 
-fn on_volume(stated: DeviceLimits, test: impl AsyncFnOnce(Volume)) {
+pub(super) fn on_volume(stated: DeviceLimits, test: impl AsyncFnOnce(Volume)) {
     let sim = Sim::new(1);
     let disk = sim.disk(NodeId(0));
     let latency = Latency { min: MILLISECOND, jitter: MILLISECOND / 10 };
@@ -48,13 +48,13 @@ fn on_volume(stated: DeviceLimits, test: impl AsyncFnOnce(Volume)) {
 }
 
 impl Volume {
-    fn set_budget(&self, iops: u32, bytes_per_second: u32, refill: Refill) {
+    pub(super) fn set_budget(&self, iops: u32, bytes_per_second: u32, refill: Refill) {
         let budget = Some(DiskBudget { iops, bytes_per_second, refill });
         self.disk.set_faults(DiskFaults { budget, ..self.disk.faults() });
     }
 
     /// Creates logs on alternate shards.
-    async fn logs(&self, indexes: std::ops::Range<i32>) -> Vec<(Store, Log)> {
+    pub(super) async fn logs(&self, indexes: std::ops::Range<i32>) -> Vec<(Store, Log)> {
         let mut logs = Vec::new();
         for index in indexes {
             let store = &self.stores[index as usize % 2];
@@ -63,7 +63,7 @@ impl Volume {
         logs
     }
 
-    fn append(
+    pub(super) fn append(
         &self,
         (store, log): &(Store, Log),
         batch: &[u8],
@@ -77,7 +77,7 @@ impl Volume {
     }
 
     /// Appends `rate` records of `bytes` per second to two logs, whatever their latency.
-    async fn produce_at(&self, rate: u32, bytes: usize) {
+    pub(super) async fn produce_at(&self, rate: u32, bytes: usize) {
         let (volume, logs, batch) = (self.clone(), self.logs(0..2).await, batch_of(bytes));
         self.world.spawn(TaskClass::Serve, async move {
             for log in logs.iter().cycle() {
@@ -111,7 +111,7 @@ impl Volume {
         latencies
     }
 
-    async fn p99(&self, seconds: u32) -> Duration {
+    pub(super) async fn p99(&self, seconds: u32) -> Duration {
         let latencies = self.measure(seconds).await;
         latencies[latencies.len() * 99 / 100]
     }

@@ -6,10 +6,11 @@
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
+use std::sync::atomic::Ordering;
 
 use protocol::{LeaderEpoch, Offset, TopicPartition};
-use runtime::TaskClass;
 use runtime::sync::{Permit, Semaphore};
+use runtime::{Nanos, TaskClass, World};
 use storage::{Log, ReadError, ReadLimit, ReadOutcome};
 
 use super::Feed;
@@ -85,6 +86,13 @@ impl Feed {
         None
     }
 
+    /// The time until which the follower has asked for a pause, unless it has passed.
+    fn catch_up_pause(&self) -> Option<(World, Nanos)> {
+        let world = self.shard.upgrade()?.world.clone();
+        let until = Nanos::new(self.times.catch_up_paused_until.load(Ordering::Relaxed));
+        (world.now() < until).then_some((world, until))
+    }
+
     fn next_cold(&self, queue: usize) -> Option<(Log, LeaderEpoch, Offset)> {
         let (readers, reads) = (self.readers.borrow(), &self.cold_reads[queue]);
         let mut requested = reads.requested.borrow_mut();
@@ -103,6 +111,9 @@ async fn read_all(feed: Weak<Feed>, queue: usize, unsent_bytes: Semaphore) {
         let limit =
             ReadLimit { max_bytes: READ_BYTES, end: log.log_end_offset(), at_least_one: true };
         let read = log.read(from, limit).await;
+        while let Some((world, until)) = feed.upgrade().and_then(|it| it.catch_up_pause()) {
+            world.sleep_until(until).await;
+        }
         let permit = unsent_bytes.acquire(read.as_ref().map_or(0, |it| it.bytes as u64)).await;
         let Some(feed) = feed.upgrade() else { return };
         let mut readers = feed.readers.borrow_mut();

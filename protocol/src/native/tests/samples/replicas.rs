@@ -29,6 +29,7 @@ pub(super) const REPLICA_FETCH: replica::ReplicaFetchRequest<'_> = replica::Repl
         },
     ],
     forgotten: &[partition(3, 1)],
+    catch_up_pause_us: 0,
 };
 const REPLICA_OUTCOME: replica::ReplicaFetchOutcome = replica::ReplicaFetchOutcome {
     partition: partition(1, 0),
