@@ -156,7 +156,8 @@ impl StoreInner {
         if now.since(since) < CPU_INTERVAL {
             return was_bound;
         }
-        let busy = self.world.recorder().busy();
+        let busy = self.world.loop_lag().sum;
+        // Only the recorder notices a pause of the process while no timer is due.
         let rings = self.world.recorder().rings();
         let recent =
             rings.stalls.iter().rev().take_while(|it| now.since(it.span.end) < STALL_WINDOW);

@@ -23,7 +23,7 @@ use crate::store::{Store, StoreInner};
 
 /// The window is divided into this many semaphore units, whatever its size.
 const WINDOW_UNITS: u64 = 1 << 16;
-/// How often a piece that waits for the budgets checks whether it has become urgent.
+/// How often a waiting piece checks whether it has become urgent.
 const URGENCY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A kind of work that can wait. Each has its own queue, so that none can crowd out another.
@@ -180,8 +180,8 @@ impl StoreInner {
             permit = Some(queue.window.acquire(units).await);
             let now = self.world.now();
             let begins = device.window().reserve(now, bytes, queue.takes.get());
-            if begins > now {
-                self.world.sleep_until(begins).await;
+            while self.world.now() < begins && !is_urgent() {
+                self.world.sleep_until(begins.min(self.world.now() + URGENCY_POLL_INTERVAL)).await;
             }
         }
         if device.is_limited() {
