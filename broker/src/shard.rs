@@ -50,6 +50,7 @@ pub(crate) mod auth_throttle;
 pub(crate) mod budgets;
 pub(crate) mod disk;
 pub(crate) mod fetch_sessions;
+mod handshakes;
 pub(crate) mod latency;
 pub(crate) mod limits;
 pub(crate) mod listener;
@@ -154,7 +155,7 @@ impl ShardCore {
 pub(crate) struct Network {
     pub(crate) connections: ConnectionRegistry,
     /// Limits TLS handshake computation to one step at a time, interleaved with other work.
-    pub(crate) handshakes: Semaphore,
+    pub(crate) handshakes: handshakes::Handshakes,
     /// Tracks failed authentications and limits concurrent password hashing.
     pub(crate) auth_throttle: AuthThrottle,
     /// The security settings of each open listener.
@@ -261,7 +262,7 @@ impl Shard {
         Rc::new(Self {
             network: Network {
                 connections: parts.connections,
-                handshakes: Semaphore::new(1),
+                handshakes: handshakes::Handshakes::new(parts.config.limits.connections_max),
                 auth_throttle: AuthThrottle::new(),
                 listener_states: RefCell::default(),
                 listeners: RefCell::default(),

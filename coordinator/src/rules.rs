@@ -42,8 +42,6 @@ pub use quotas::QUOTAS_MAX;
 pub use reachability::Unreachable;
 pub use scram::SCRAM_ITERATIONS;
 
-/// The maximum number of partitions per broker shard.
-pub const PARTITIONS_PER_SHARD: u32 = 20_000;
 /// The maximum number of partitions that one request may create, as in Kafka.
 pub const PARTITIONS_PER_REQUEST: usize = 10_000;
 /// The number of producer ids allocated to a broker at a time, as in Kafka.
@@ -65,7 +63,7 @@ pub struct Controller {
     pub id: u32,
     /// The Kafka-named settings from its configuration file and command line.
     pub at_start: ConfigMap,
-    /// The cluster's partition limit; see [`PARTITIONS_PER_SHARD`].
+    /// The cluster's partition limit.
     pub partitions_max: usize,
     /// What the brokers have recently reported with [`Command::ReportUnreachable`].
     pub unreachable: Unreachable,

@@ -151,7 +151,8 @@ impl Server {
         };
         let peer = stream.peer_addr();
         let _slot = self.unauthenticated.register(&stream);
-        let opening = tls::accept(&self.world, stream, &members.identity, &self.handshakes);
+        let turns = [&self.handshakes];
+        let opening = tls::accept(&self.world, stream, &members.identity, &turns);
         let reason = match self.world.timeout(HANDSHAKE_MAX, Box::pin(opening)).await {
             Ok(Ok(open)) => {
                 let nodes = AllowedNodes::of(open.certificate.as_ref());

@@ -53,8 +53,8 @@ pub struct TlsConnection {
     pub certificate: Option<Certificate>,
 }
 
-/// Performs the server side of a handshake. Each step holds a permit of `turns` until the shard has
-/// run other tasks, which bounds the delay that concurrent handshakes cause for established
+/// Performs the server side of a handshake. Each step holds a permit of each of `turns` until the
+/// shard has run other tasks, which bounds the delay that concurrent handshakes cause for established
 /// connections.
 ///
 /// # Errors
@@ -63,7 +63,7 @@ pub async fn accept(
     world: &World,
     stream: Stream,
     identity: &Identity,
-    turns: &Semaphore,
+    turns: &[&Semaphore],
 ) -> Result<TlsConnection, HandshakeError> {
     let connection = UnbufferedServerConnection::new(Arc::clone(&identity.0))?;
     complete(world, stream, Connection::Server(connection), turns).await
@@ -84,23 +84,26 @@ pub async fn connect(
     let name =
         name.map_err(|_other| rustls::Error::General(format!("{host:?} is not a host name")))?;
     let connection = UnbufferedClientConnection::new(Arc::clone(&trust.config), name)?;
-    complete(world, stream, Connection::Client(connection), &Semaphore::new(1)).await
+    complete(world, stream, Connection::Client(connection), &[]).await
 }
 
 async fn complete(
     world: &World,
     stream: Stream,
     connection: Connection,
-    turns: &Semaphore,
+    turns: &[&Semaphore],
 ) -> Result<TlsConnection, HandshakeError> {
     let (mut receiver, mut sender) = stream.split();
     let mut session = Session::new(connection);
     loop {
-        let permit = turns.acquire(1).await;
+        let mut permits = Vec::with_capacity(turns.len());
+        for turn in turns {
+            permits.push(turn.acquire(1).await);
+        }
         let progress = session.write(Write::Nothing);
         world.yield_now().await;
-        // The permit is not held while waiting for the peer.
-        drop(permit);
+        // The permits are not held while waiting for the peer.
+        drop(permits);
         let outgoing = mem::take(&mut session.buffers.outgoing);
         if !outgoing.is_empty() {
             sender.send_all(&outgoing).await?;

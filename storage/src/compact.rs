@@ -15,8 +15,8 @@ mod output;
 mod plan;
 mod scan;
 
-use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 use std::rc::Rc;
@@ -48,6 +48,9 @@ pub(crate) struct CompactionState {
     pub(crate) limits: Cell<CompactionLimits>,
     /// Whether a compaction pass is running. Two concurrent passes would write the same files.
     running: Cell<bool>,
+    /// The ids of the logs that have had their turn. They wait until every other due log has, so
+    /// that one which is always the dirtiest, or always fails, does not starve the rest.
+    attempted: RefCell<BTreeSet<u32>>,
     /// Dirty bytes that can be compacted, summed over all logs.
     pub(crate) bytes: Cell<u64>,
     /// The highest dirty ratio (parts per million) that any log has.
@@ -59,6 +62,7 @@ impl CompactionState {
         Self {
             limits: Cell::new(CompactionLimits { key_bytes, bytes_per_second: None }),
             running: Cell::default(),
+            attempted: RefCell::default(),
             bytes: Cell::default(),
             ratio_max: Cell::default(),
         }
@@ -205,11 +209,20 @@ impl StoreInner {
             let Some(backlog) = backlog else { continue };
             bytes += backlog.dirty_bytes;
             ratio_max = ratio_max.max(backlog.ratio());
-            let first = found.as_ref().is_none_or(|(_, it)| backlog.urgency(it).is_gt());
+            let is_waiting = |log: &Log| !self.compaction.attempted.borrow().contains(&log.id());
+            let first = found.as_ref().is_none_or(|(other, it)| {
+                is_waiting(&log).cmp(&is_waiting(other)).then(backlog.urgency(it)).is_gt()
+            });
             if backlog.is_due(&settings) && first {
                 found = Some((log, backlog));
             }
         }
+        let (mut attempted, id) =
+            (self.compaction.attempted.borrow_mut(), found.as_ref().map(|it| it.0.id()));
+        if id.is_none_or(|id| attempted.contains(&id)) {
+            attempted.clear();
+        }
+        attempted.extend(id);
         self.compaction.bytes.set(bytes);
         self.compaction.ratio_max.set((ratio_max * 1e6) as u64);
         found

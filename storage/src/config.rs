@@ -28,6 +28,8 @@ pub struct StoreConfig {
     pub shard: ShardId,
     /// Maximum total size of the shard's journal files, in bytes.
     pub journal_bytes: u64,
+    /// The number of journals that share the disk's free space.
+    pub journals: u64,
     /// Maximum memory for cached log data, in bytes, including unflushed data. The cache grows
     /// towards this limit only while readers lag; see [`crate::Log::note_reader`].
     pub cache_bytes: u64,
@@ -118,6 +120,7 @@ impl StoreConfig {
             dir: dir.into(),
             shard,
             journal_bytes: 512 << 20,
+            journals: 1,
             cache_bytes: 448 << 20,
             unflushed_bytes: 256 << 20,
             request_bytes: 100 << 20,

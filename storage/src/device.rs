@@ -126,8 +126,13 @@ impl Clock {
 
     /// Advances the clock by `seconds`, and returns the time at which that interval begins.
     fn advance(&self, now: Nanos, seconds: f64) -> Nanos {
+        self.advance_within(now, seconds, LEAD_MAX)
+    }
+
+    /// Like [`Self::advance`], but the interval begins at most `lead` after `now`.
+    fn advance_within(&self, now: Nanos, seconds: f64, lead: Duration) -> Nanos {
         let (now, cost) = (nanos(now), (seconds * 1e9) as u64);
-        let limit = now.saturating_add(cost).saturating_add(LEAD_MAX.as_nanos() as u64);
+        let limit = now.saturating_add(cost).saturating_add(lead.as_nanos() as u64);
         let advance = |time: u64| Some(time.max(now).saturating_add(cost).min(limit));
         let (Ok(before) | Err(before)) = self.0.fetch_update(Relaxed, Relaxed, advance);
         Nanos::ZERO + Duration::from_nanos(before.max(now))

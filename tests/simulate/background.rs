@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use client::{Admin, NewTopic, Producer, ProducerConfig, Record};
-use runtime::sim::Sim;
+use client::{Admin, Consumer, ConsumerConfig, NewTopic, Producer, ProducerConfig, Record, Seek};
+use runtime::sim::{DiskFaults, Latency, Sim};
 
 use crate::health::eventually;
 use crate::load::connect;
-use crate::machines::{Machines, all_nodes};
+use crate::machines::{Machines, all_nodes, brokers};
 
 #[test]
 fn the_copy_of_a_new_replica_does_not_delay_an_in_sync_partition() {
@@ -66,6 +66,42 @@ fn the_copy_of_a_new_replica_does_not_delay_an_in_sync_partition() {
         }
         assert!(has_shown_progress, "the status shows no copied bytes");
         assert!(slowest < Duration::from_millis(300), "{slowest:?}");
+    });
+    played.unwrap_or_else(|stuck| panic!("{stuck}"));
+}
+
+/// A fetch holds memory that other fetches wait for, and reading everything would take 10 s.
+#[test]
+fn a_fetch_from_a_slow_disk_returns_before_it_has_read_every_partition() {
+    const PARTITIONS: i32 = 150;
+    let sim = Sim::new(1);
+    let mut machines = Machines::new(&sim, 1);
+    machines.is_paced = true;
+    let disks: Vec<_> = brokers().map(|it| sim.disk(it.machine())).collect();
+    let played = sim.run(|world| async move {
+        all_nodes().for_each(|node| machines.start(node));
+        let cluster = connect(&world, false).await;
+        let admin = Admin::new(&cluster);
+        world.sleep(Duration::from_secs(5)).await;
+        let topic = NewTopic::named("cold").partitions(PARTITIONS).replication_factor(1);
+        eventually(&world, "a topic is created", async || admin.create_topic(&topic).await).await;
+        let producer = Producer::new(&cluster, ProducerConfig::default()).unwrap();
+        for index in (0..4 * PARTITIONS).map(|it| it % PARTITIONS) {
+            let record = Record::to("cold").partition(index).value(&[7; 16 << 10]);
+            producer.send(record).await.unwrap().await.unwrap();
+        }
+        world.sleep(Duration::from_secs(60)).await;
+        let read = Latency { min: Duration::from_millis(200), jitter: Duration::ZERO };
+        disks.iter().for_each(|disk| disk.set_faults(DiskFaults { read, ..disk.faults() }));
+
+        let consumer = Consumer::new(&cluster, ConsumerConfig::default());
+        consumer.assign_topic("cold", Seek::Offset(0)).await.unwrap();
+        let began = world.now();
+        assert!(consumer.poll(Duration::from_secs(2)).await.unwrap().is_some());
+        assert!(world.now().since(began) > read.min, "the records were cached");
+        while (0..PARTITIONS).any(|index| consumer.position("cold", index) != Some(4)) {
+            assert!(consumer.poll(Duration::from_secs(2)).await.unwrap().is_some());
+        }
     });
     played.unwrap_or_else(|stuck| panic!("{stuck}"));
 }

@@ -11,6 +11,10 @@ use crate::shard::limits::{self, Limit};
 use crate::shard::listener::{ListenerState, WireProtocol};
 use crate::shard::{Shard, settings};
 
+/// Enough to empty the kernel's backlog while handshakes keep the shard busy. No limit for an address
+/// applies there.
+const ACCEPTS_PER_STEP: usize = 16;
+
 pub(super) async fn accept_all(
     shard: Rc<Shard>,
     listener: Rc<Listener>,
@@ -34,12 +38,6 @@ pub(super) async fn accept_all(
         accepted += 1;
         let per_second = settings::accepted_per_second(&shard);
         limits::observe(&shard, Limit::ConnectionRate, accepted, per_second);
-        if accepted >= per_second {
-            limits::reached(&shard, Limit::ConnectionRate);
-            let spent = shard.world.now().since(second);
-            shard.world.sleep(Duration::from_secs(1).saturating_sub(spent)).await;
-        }
-        let has_tls = listener_state.identity.borrow().is_some();
         let (here, listener_state) = (Rc::clone(&shard), Rc::clone(&listener_state));
         if listener_state.wire_protocol == WireProtocol::Admin {
             shard
@@ -48,10 +46,14 @@ pub(super) async fn accept_all(
         } else {
             shard.world.spawn(TaskClass::Serve, connection::serve(here, stream, listener_state));
         }
-        // New connections get the time that the others leave. In the backlog, no timeout runs.
-        shard.world.yield_until_idle().await;
-        if has_tls {
-            drop(shard.network.handshakes.acquire(1).await);
+        if accepted >= per_second {
+            limits::reached(&shard, Limit::ConnectionRate);
+            let spent = shard.world.now().since(second);
+            shard.world.sleep(Duration::from_secs(1).saturating_sub(spent)).await;
+        }
+        // New connections get the time that the others leave.
+        if accepted % ACCEPTS_PER_STEP == 0 {
+            shard.world.yield_until_idle().await;
         }
     }
 }

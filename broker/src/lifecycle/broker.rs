@@ -408,6 +408,7 @@ fn store_config(context: &ShardContext, shared: &Shared) -> StoreConfig {
     let unflushed_bytes = (share / 2).min(journal_bytes / 2).max(UNFLUSHED_MIN);
     StoreConfig {
         journal_bytes,
+        journals: storage_shards as u64,
         // Unflushed data is already in the cache; the remainder is for journal groups and reads.
         cache_bytes: share - share / 8,
         unflushed_bytes,

@@ -44,8 +44,10 @@ async fn open(
         directory.write_manifest(world).await.map_err(|error| error.to_string())?;
         DataLoss::default()
     } else {
-        change_shards(world, config, &mut directory).await.map_err(|error| {
-            format!("cannot redistribute its logs from {before} to {shards} shards: {error}")
+        let from = if storage_before == 0 { before } else { storage_before };
+        let to = config.storage_shards();
+        change_shards(world, config, &mut directory, from).await.map_err(|error| {
+            format!("cannot redistribute its logs from {from} to {to} shards: {error}")
         })?
     };
     Ok((directory, loss))
@@ -56,6 +58,7 @@ async fn change_shards(
     world: &World,
     config: &BrokerConfig,
     directory: &mut DataDir,
+    storage_shards_before: u32,
 ) -> Result<DataLoss, OpenError> {
     let (before, now) = (directory.manifest.shards, config.shards);
     let store = StoreConfig {
@@ -68,7 +71,15 @@ async fn change_shards(
     let assign = |all: &[TopicPartition]| redistribute(all, storage_shards as u32);
     let changed = directory.set_shards(world, &store, now as u32, assign).await?;
     let ReshardReport { reports, possibly_incomplete, logs, took_ms } = changed;
-    tracing::info!(before, now, storage_shards, logs, took_ms, "the number of shards has changed");
+    tracing::info!(
+        before,
+        now,
+        storage_shards_before,
+        storage_shards,
+        logs,
+        took_ms,
+        "the number of shards has changed"
+    );
     let mut loss = DataLoss::default();
     reports.iter().for_each(|report| loss.add(report, []));
     loss.doubtful.extend(possibly_incomplete);

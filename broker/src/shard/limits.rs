@@ -36,7 +36,8 @@ macro_rules! limits {
 limits! {
     Connections "connections-max" "new connections are closed";
     ConnectionsPerIp "connections-per-ip-max" "new connections from that address are closed";
-    ConnectionRate "connections-per-second" "new connections are delayed";
+    Handshakes "tls-handshakes-per-ip" "new TLS connections from that address are closed; this limit has no setting";
+    ConnectionRate "connections-per-second" "new connections are delayed; max.connection.creation.rate overrides this setting";
     RequestMemory "request-memory-bytes" "large requests wait for memory";
     FetchMemory "fetch-memory-bytes" "fetches wait for memory";
     ResponseMemory "response-memory-bytes" "connections that do not read their responses are closed";

@@ -98,7 +98,8 @@ impl Reassignment {
         }
     }
 
-    /// Waits until no move is in progress. Returns the result of [`Self::count_off_target`].
+    /// Waits until no move is in progress. Returns the number of partitions whose replicas differ
+    /// from their target, and of those of deleted topics.
     async fn wait(
         &self,
         cluster: &Cluster,
@@ -120,8 +121,8 @@ impl Reassignment {
             progress.set_position(self.moves.len().saturating_sub(left.len()) as u64);
             if left.is_empty() {
                 // The queried broker's metadata may not include the reassignment yet.
-                let (off_target, deleted) = self.count_off_target(admin).await?;
-                if off_target == 0 || idle_polls == IDLE_POLLS_MAX {
+                let (off_target, copying, deleted) = self.count_off_target(admin).await?;
+                if off_target + copying == 0 || idle_polls == IDLE_POLLS_MAX {
                     progress.clear();
                     return Ok((off_target, deleted));
                 }
@@ -142,18 +143,23 @@ impl Reassignment {
         }
     }
 
-    /// Counts the partitions whose replicas differ from their target, and those of deleted topics.
-    async fn count_off_target(&self, admin: &Admin) -> Result<(usize, usize), CliError> {
+    /// Counts the partitions whose replicas differ from their target, those with an added replica
+    /// that is not in sync, and those of deleted topics.
+    async fn count_off_target(&self, admin: &Admin) -> Result<(usize, usize, usize), CliError> {
         let topics = admin.describe_all_topics().await?;
         let topics: BTreeMap<&str, _> = topics.iter().map(|it| (it.name(), it)).collect();
-        let is_off_target = |it: &&PlannedMove| {
+        let views = self.moves.iter().filter_map(|it| {
             let (topic, index) = &it.current.partition;
-            let view = topics.get(topic.as_str()).and_then(|view| view.partition(*index));
-            view.is_some_and(|view| view.replicas != it.to)
-        };
+            Some((it, topics.get(topic.as_str())?.partition(*index)?))
+        });
+        // A move that only adds replicas has its target's replicas from the start.
+        let copying = views.clone().filter(|(it, view)| {
+            it.to.iter().any(|id| !it.current.replicas.contains(id) && !view.in_sync.contains(id))
+        });
         let is_deleted = |it: &&PlannedMove| !topics.contains_key(it.current.partition.0.as_str());
         Ok((
-            self.moves.iter().filter(is_off_target).count(),
+            views.filter(|(it, view)| view.replicas != it.to).count(),
+            copying.count(),
             self.moves.iter().filter(is_deleted).count(),
         ))
     }

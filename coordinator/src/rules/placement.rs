@@ -198,8 +198,8 @@ impl Draft<'_> {
                 ErrorCode::PolicyViolation,
                 format!(
                     "The cluster has {held} partitions and may have {most}: {count} more are too many. \
-                     The limit is {} for each shard of a broker.",
-                    super::PARTITIONS_PER_SHARD
+                     The limit is the coordinator's `partitions-max`; in `corelog dev`, that of the \
+                     broker for each storage shard."
                 ),
             ));
         }

@@ -114,7 +114,7 @@ fn run_handshake(
         };
         let server = async {
             let stream = listener.accept().await.unwrap();
-            accept(&world, stream, &identity, &Semaphore::new(1)).await
+            accept(&world, stream, &identity, &[]).await
         };
         futures_lite::future::zip(server, client).await
     })
@@ -149,7 +149,7 @@ fn large_transfers_work_in_both_directions_and_versions() {
             let server = async {
                 let stream = listener.accept().await.unwrap();
                 let turns = Semaphore::new(1);
-                let mut open = accept(&world, stream, &identity, &turns).await.unwrap();
+                let mut open = accept(&world, stream, &identity, &[&turns]).await.unwrap();
                 let mut all = vec![0; bytes.len()];
                 let mut have = 0;
                 while have < all.len() {

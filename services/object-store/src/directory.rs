@@ -10,6 +10,8 @@ use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use runtime::{
@@ -22,6 +24,8 @@ use crate::Executor;
 /// The suffix of a file that is being written. A listing shows such a file as an empty object, so
 /// that the leftovers of a crash are deleted like other orphans.
 const TEMPORARY: &str = ".tmp";
+/// The suffix of such a file if that name is taken. No listing shows it.
+const SECOND_TEMPORARY: &str = ".retry";
 
 #[derive(Clone)]
 pub(crate) struct Directory {
@@ -69,24 +73,42 @@ struct Temporary {
 
 impl Temporary {
     fn create(root: &Path, key: &str) -> io::Result<Self> {
-        let (final_path, path) = (root.join(key), root.join(format!("{key}{TEMPORARY}")));
+        let (final_path, mut path) = (root.join(key), root.join(format!("{key}{TEMPORARY}")));
         // Objects hold records and credentials. Brokers on other hosts may share a group.
         fs::DirBuilder::new().recursive(true).mode(0o770).create(path.parent().unwrap_or(root))?;
-        let file =
-            File::options().write(true).create(true).truncate(true).mode(0o660).open(&path)?;
+        // An attempt that has timed out may still be running, so no two may share a file.
+        let create =
+            |path: &Path| File::options().write(true).create_new(true).mode(0o660).open(path);
+        let file = match create(&path) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+                static ATTEMPTS: AtomicU64 = AtomicU64::new(0);
+                let (process, attempt) = (std::process::id(), ATTEMPTS.fetch_add(1, Relaxed));
+                path = root.join(format!("{key}.{process}-{attempt}{SECOND_TEMPORARY}"));
+                create(&path)?
+            }
+            file => file?,
+        };
         Ok(Self { file, path, final_path })
     }
 
     fn append(&self, root: &Path, pieces: &[Bytes], is_last: bool) -> io::Result<()> {
+        if let Err(error) = self.write(pieces, is_last) {
+            let _already_failed = fs::remove_file(&self.path);
+            return Err(error);
+        }
+        // Another thread may have created a directory and not yet synced its parent.
+        let mut parents =
+            self.path.ancestors().skip(1).take_while(|it| is_last && it.starts_with(root));
+        parents.try_for_each(|directory| File::open(directory)?.sync_all())
+    }
+
+    fn write(&self, pieces: &[Bytes], is_last: bool) -> io::Result<()> {
         pieces.iter().try_for_each(|piece| (&self.file).write_all(piece))?;
         if !is_last {
             return self.file.sync_data();
         }
         self.file.sync_all()?;
-        fs::rename(&self.path, &self.final_path)?;
-        // Another thread may have created a directory and not yet synced its parent.
-        let mut parents = self.path.ancestors().skip(1).take_while(|it| it.starts_with(root));
-        parents.try_for_each(|directory| File::open(directory)?.sync_all())
+        fs::rename(&self.path, &self.final_path)
     }
 }
 
@@ -167,6 +189,9 @@ fn walk(root: &Path, directory: &str, after: &str, page: &mut Vec<ObjectInfo>) -
     for entry in entries {
         let entry = entry?;
         let Ok(name) = entry.file_name().into_string() else { continue };
+        if name.ends_with(SECOND_TEMPORARY) {
+            continue;
+        }
         let key = format!("{directory}{}", name.strip_suffix(TEMPORARY).unwrap_or(&name));
         if entry.file_type()?.is_dir() {
             directories.insert(format!("{directory}{name}/"));
@@ -187,4 +212,23 @@ fn walk(root: &Path, directory: &str, after: &str, page: &mut Vec<ObjectInfo>) -
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn late_attempt_does_not_damage_the_one_in_progress() {
+        let root = std::env::temp_dir().join(format!("corelog-objects-{}", std::process::id()));
+        let current = Temporary::create(&root, "a/key").unwrap();
+        current.append(&root, &["first ".into()], false).unwrap();
+        let _late = Temporary::create(&root, "a/key").unwrap();
+        current.append(&root, &["second".into()], true).unwrap();
+        assert_eq!(fs::read_to_string(root.join("a/key")).unwrap(), "first second");
+        let mut page = Vec::new();
+        walk(&root, "a/", "", &mut page).unwrap();
+        assert_eq!(page, [ObjectInfo { key: "a/key".into(), bytes: 12 }]);
+        fs::remove_dir_all(root).unwrap();
+    }
 }

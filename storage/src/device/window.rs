@@ -25,6 +25,9 @@ const BYTES_INITIAL: u64 = 256 << 10;
 const TOLERANCE: Duration = Duration::from_micros(200);
 /// The largest share by which one journal write changes the window or the average latency.
 const GAIN: f64 = 0.125;
+/// The longest wait for the window. A stalled operation would otherwise cause a multiple of its
+/// time.
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(1);
 /// Producers count as active for this long after a journal write.
 const ACTIVE_TIME: Duration = Duration::from_millis(100);
 
@@ -69,7 +72,7 @@ impl Window {
     pub(crate) fn reserve(&self, now: Nanos, bytes: usize, takes: Duration) -> Nanos {
         let Some(window) = self.bytes(now) else { return now };
         let seconds = takes.as_secs_f64() * bytes as f64 / window as f64;
-        self.clock.advance(now, seconds.min(LEAD_MAX.as_secs_f64()))
+        self.clock.advance_within(now, seconds.min(LEAD_MAX.as_secs_f64()), WAIT_MAX)
     }
 
     /// Counts an operation as in flight until [`Self::end`].

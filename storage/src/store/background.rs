@@ -66,6 +66,8 @@ impl StoreInner {
             }
             self.world.yield_if_needed().await;
         }
+        // Disk space may have been freed since a lack of it ended the journal's growth.
+        self.journal.ring.borrow_mut().allow_bytes(self.config.journal_bytes);
         self.evict(usize::MAX);
         self.release_unused_memory();
         // Without I/O, nothing else would end the device's sample, and its state would be stale.
@@ -254,7 +256,8 @@ impl StoreInner {
         Ok(())
     }
 
-    /// Adds journal files in the background, up to a tenth of the available disk space.
+    /// Adds journal files in the background, until all journals have a tenth of the available disk
+    /// space.
     pub(crate) fn grow_in_background(self: &Rc<Self>) {
         if self.journal.growing.replace(true) {
             return;
@@ -267,7 +270,7 @@ impl StoreInner {
                 let file_bytes = inner.journal.ring.borrow().file_bytes;
                 let used = file_bytes * inner.journal.ring.borrow().slots() as u64;
                 let free = inner.disk.free_bytes(&inner.paths.shard).await.unwrap_or(0);
-                if used + file_bytes > (free + used) / 10 {
+                if used + file_bytes > (free + used) / 10 / inner.config.journals.max(1) {
                     let ring = &mut *inner.journal.ring.borrow_mut();
                     ring.slots_wanted = ring.slots();
                     break;

@@ -380,7 +380,7 @@ fn make_inner(
         live: VecDeque::new(),
         next: superblock.replay,
         rows: Vec::new(),
-        slots_wanted: (config.journal_bytes / file_bytes).min(u64::from(RING_SLOTS_MAX)) as usize,
+        slots_wanted: super::ring::slots_for(config.journal_bytes, file_bytes),
     };
     let started = world.now();
     Rc::new(StoreInner {

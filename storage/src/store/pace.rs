@@ -19,6 +19,7 @@ use runtime::{Chunk, File, Nanos};
 
 use crate::store::StoreInner;
 use crate::store::budget;
+use crate::store::ring::Ring;
 use crate::store::scheduler::Work;
 use crate::store::writer::check_write_outcome;
 
@@ -102,7 +103,11 @@ impl StoreInner {
 
     /// Whether the flush pass that frees journal files has time to spare.
     pub(crate) fn can_flush_wait(&self) -> bool {
-        self.pause().is_some() && !self.must_exceed_budget()
+        // The pass begins with a quarter of the files free, and frees none before it ends.
+        let has_slack = |ring: &Ring| ring.free.len() * 5 > ring.slots();
+        self.pause().is_some()
+            && !self.must_exceed_budget()
+            && has_slack(&self.journal.ring.borrow())
     }
 
     /// Whether appends are about to wait for the flusher, or already do.

@@ -9,7 +9,7 @@ use runtime::File;
 
 use crate::journal::group::TableRow;
 use crate::journal::superblock::ChainLink;
-use crate::limits::BLOCK_BYTES;
+use crate::limits::{BLOCK_BYTES, RING_SLOTS_MAX};
 
 /// The journal ring always grows to this many files, if its size limit allows.
 const SMALL_SLOTS: usize = 8;
@@ -50,6 +50,11 @@ pub(crate) struct Ring {
     /// The offset ranges in the most recent journal group. The next group stores them in its table.
     pub(crate) rows: Vec<TableRow>,
     pub(crate) slots_wanted: usize,
+}
+
+/// The number of files in a journal of `bytes`.
+pub(crate) fn slots_for(bytes: u64, file_bytes: u64) -> usize {
+    (bytes / file_bytes).min(u64::from(RING_SLOTS_MAX)) as usize
 }
 
 impl Ring {
@@ -137,6 +142,11 @@ impl Ring {
             let freed = self.live.pop_front().expect("the front was just checked");
             self.free.push_back(freed.slot);
         }
+    }
+
+    /// Lets the journal grow to `bytes`.
+    pub(crate) fn allow_bytes(&mut self, bytes: u64) {
+        self.slots_wanted = slots_for(bytes, self.file_bytes);
     }
 
     /// Whether a journal file should be added now, given `busy` logs with unflushed data.

@@ -15,7 +15,7 @@ use runtime::sync::{Semaphore, oneshot};
 use runtime::{File, Nanos, ReadBlock, TaskClass};
 
 use crate::device::Cost;
-use crate::device::window::PIECE_BYTES_MIN;
+use crate::device::window::{PIECE_BYTES_MIN, WAIT_MAX};
 use crate::limits::{round_down, round_up};
 use crate::store::budget::OPERATION_BYTES;
 use crate::store::stats::add;
@@ -130,7 +130,7 @@ impl Store {
         let cost = cost_of(bytes);
         device.charge_background_share(now, cost);
         let free_at = device.free_at().max(now) + Duration::from_secs_f64(device.seconds_of(cost));
-        in_window.max(free_at.min(device.background_guaranteed_at()))
+        in_window.max(free_at.min(device.background_guaranteed_at())).min(now + WAIT_MAX)
     }
 }
 
@@ -144,10 +144,12 @@ impl StoreInner {
     /// See [`Store::piece_bytes`].
     pub(crate) fn piece_bytes(&self) -> usize {
         let device = &self.config.device;
-        let largest = if device.is_limited() { OPERATION_BYTES } else { usize::MAX };
-        device.window().bytes(self.world.now()).map_or(usize::MAX, |window| {
-            (round_down(window as u32) as usize).clamp(PIECE_BYTES_MIN, largest)
-        })
+        match device.window().bytes(self.world.now()) {
+            None => usize::MAX,
+            // A smaller piece would cost as much of an operation budget.
+            Some(_) if device.is_limited() => OPERATION_BYTES,
+            Some(window) => (round_down(window as u32) as usize).max(PIECE_BYTES_MIN),
+        }
     }
 
     /// Like [`Self::schedule`], for a piece that is never urgent.
@@ -180,7 +182,7 @@ impl StoreInner {
             permit = Some(queue.window.acquire(units).await);
             let now = self.world.now();
             let begins = device.window().reserve(now, bytes, queue.takes.get());
-            while self.world.now() < begins && !is_urgent() {
+            while self.world.now() < begins && !is_urgent() && self.piece_bytes() < usize::MAX {
                 self.world.sleep_until(begins.min(self.world.now() + URGENCY_POLL_INTERVAL)).await;
             }
         }

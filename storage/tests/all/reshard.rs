@@ -24,21 +24,26 @@ fn shard_of(id: TopicPartition, shards: u32) -> u32 {
     (u32::from(id.topic.get()[0]) + id.index.get().unsigned_abs()) % shards
 }
 
+type Opened = (Vec<(Store, RecoveryReport)>, Option<ReshardReport>);
+
 /// Opens all stores of the directory with `shards` shards, changing its shard count if needed.
-async fn open_all(
+async fn open_all(world: &World, config: &StoreConfig, shards: u32) -> Result<Opened, OpenError> {
+    open_storage_shards(world, config, (shards, shards)).await
+}
+
+/// Like [`open_all`], but only the first `storage` shards hold logs and are returned.
+async fn open_storage_shards(
     world: &World,
     config: &StoreConfig,
-    shards: u32,
-) -> Result<(Vec<(Store, RecoveryReport)>, Option<ReshardReport>), OpenError> {
+    (shards, storage): (u32, u32),
+) -> Result<Opened, OpenError> {
     let mut dir = DataDir::open(world, &config.dir, &identity(), shards).await?;
+    let recorded = if storage < shards { storage } else { 0 };
+    let before = std::mem::replace(&mut dir.manifest.storage_shards, recorded);
     let mut changed = None;
-    if dir.manifest.shards != shards {
-        changed = Some(
-            dir.set_shards(world, config, shards, |all| {
-                all.iter().map(|id| shard_of(*id, shards)).collect()
-            })
-            .await?,
-        );
+    if (dir.manifest.shards, before) != (shards, recorded) {
+        let assign = |all: &[TopicPartition]| all.iter().map(|id| shard_of(*id, storage)).collect();
+        changed = Some(dir.set_shards(world, config, shards, assign).await?);
         DataDir::remove_old_journals(world, &config.dir).await?;
     }
     let mut stores = Vec::new();
@@ -46,6 +51,7 @@ async fn open_all(
         let config = StoreConfig { shard, ..config.clone() };
         stores.push(Store::open(world.clone(), config).await?);
     }
+    assert!(stores.drain(storage as usize..).all(|(store, _)| store.logs().is_empty()));
     Ok((stores, changed))
 }
 
@@ -175,6 +181,19 @@ async fn close_some(stores: &[(Store, RecoveryReport)], models: &Models, random:
 
 #[test]
 fn power_loss_at_any_point_of_resharding_leaves_one_journal_set() {
+    cut_power_at_each_point((3, 3), |choice| {
+        let shards = 1 + (choice % SHARDS_MAX) as u32;
+        (shards, shards)
+    });
+}
+
+#[test]
+fn power_loss_at_any_point_of_changing_the_storage_shards_loses_nothing() {
+    cut_power_at_each_point((2, 1), |choice| (2, 1 + choice as u32 % 2));
+}
+
+/// Changes two shards to `layout`, and opens what each power cut leaves with the layouts of `next`.
+fn cut_power_at_each_point(layout: (u32, u32), next: fn(u64) -> (u32, u32)) {
     let (sim, config) = (Sim::new(3), tiny(&mut Random::new(3)));
     let models: Rc<RefCell<Models>> = Rc::default();
     sim.disk(NodeId(0)).set_faults(DiskFaults::instant());
@@ -196,7 +215,7 @@ fn power_loss_at_any_point_of_resharding_leaves_one_journal_set() {
         let (halted, changing) = (disk.clone(), config.clone());
         let is_done = sim.run(|world| {
             let change = async move {
-                open_all(&world, &changing, 3).await.unwrap();
+                open_storage_shards(&world, &changing, layout).await.unwrap();
                 true
             };
             or(change, async move {
@@ -208,12 +227,12 @@ fn power_loss_at_any_point_of_resharding_leaves_one_journal_set() {
             let (sim, cut) = (Sim::new(seed), disk.crash(seed));
             cut.set_faults(DiskFaults::instant());
             sim.set_disk(NodeId(0), cut);
-            let shards = 1 + (point + seed) as u32 % SHARDS_MAX as u32;
+            let layout = next(point + seed);
             let checked = sim.run(async |world| {
-                let (stores, _) = open_all(&world, &config, shards).await.unwrap();
+                let (stores, _) = open_storage_shards(&world, &config, layout).await.unwrap();
                 check(&stores, &models).await.len()
             });
-            assert_eq!(checked.unwrap(), shards as usize, "point {point}");
+            assert_eq!(checked.unwrap(), layout.1 as usize, "point {point}");
         }
         if is_done.unwrap() {
             break;

@@ -3,11 +3,12 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::mutation::{self, Bug};
 use protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset};
-use runtime::ShardId;
+use runtime::{Nanos, ShardId};
 use storage::{AbortedTransaction, Log, VisibleEnd};
 
 use super::signal::ChangeSignal;
@@ -27,6 +28,10 @@ const PARTITIONS_PER_STEP: usize = 1024;
 /// limits count only records, and one small batch can overlap thousands of transactions.
 const ABORTED_MAX: usize = 100_000;
 
+/// A response that has records takes no further ones after this long. The size limits do not bound
+/// the disk reads, and the fetch holds memory that other fetches wait for.
+const READ_TIME_MAX: Duration = Duration::from_millis(500);
+
 /// The records that a response can still take.
 #[derive(Debug, Clone, Copy)]
 struct ResponseBudget {
@@ -35,11 +40,12 @@ struct ResponseBudget {
     aborted: usize,
     /// Whether the next batch is returned regardless of its size (KIP-74).
     is_first: bool,
+    deadline: Nanos,
 }
 
 impl ResponseBudget {
-    const fn new(bytes: usize) -> Self {
-        Self { bytes, aborted: ABORTED_MAX, is_first: true }
+    const fn new(bytes: usize, deadline: Nanos) -> Self {
+        Self { bytes, aborted: ABORTED_MAX, is_first: true, deadline }
     }
 
     fn spend(&mut self, result: &PartitionFetchResult) {
@@ -71,7 +77,7 @@ pub(super) async fn read(
     max_bytes: usize,
     signal: Signal<'_>,
 ) -> Vec<PartitionFetchResult> {
-    let mut budget = ResponseBudget::new(max_bytes);
+    let mut budget = ResponseBudget::new(max_bytes, shard.world.polled_at() + READ_TIME_MAX);
     // A partition without an owner gets its error on this shard.
     let owner = |fetch: &PartitionFetch| shard.view.owner(fetch.partition).unwrap_or(shard.id);
     let first = fetches.first().filter(|_| shard.count() > 1).map_or(shard.id, owner);
@@ -133,7 +139,7 @@ pub(super) async fn read(
         }
     }
     // Only the first batch may exceed a limit, and it displaces the records of later partitions.
-    let mut budget = ResponseBudget::new(max_bytes);
+    let mut budget = ResponseBudget::new(max_bytes, budget.deadline);
     for (fetch, result) in fetches.iter().zip(&mut results) {
         if result.bytes > budget.bytes.min(fetch.max_bytes as usize) && !budget.is_first {
             result.remove_records();
@@ -192,6 +198,9 @@ async fn read_local(
     }
     let mut results = Vec::with_capacity(fetches.len());
     for fetch in fetches {
+        if !budget.is_first && shard.world.polled_at() > budget.deadline {
+            budget.bytes = 0;
+        }
         let result = read_partition(shard, fetch, budget, signal).await;
         budget.spend(&result);
         // A `read_committed` read may scan a long list of aborted transactions, so yield after it.

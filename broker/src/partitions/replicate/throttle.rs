@@ -25,12 +25,33 @@ const FOLLOWER_SLOTS: usize = 64;
 /// Upper bound on one pause, because the rates may have changed by then.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// The times, as [`Nanos`], until which the bytes already sent have used up each rate. Shared by
-/// all shards of a broker; only throttled replication writes to it.
+/// The bytes sent against each rate. Shared by all shards of a broker; only throttled replication
+/// writes to it.
 #[derive(Debug)]
 pub(crate) struct ReplicationThrottle {
-    sent_until: AtomicU64,
-    received_until: [AtomicU64; FOLLOWER_SLOTS],
+    sent: RateClock,
+    received: [RateClock; FOLLOWER_SLOTS],
+}
+
+/// The time, as [`Nanos`], until which the bytes already sent have used up `rate`.
+#[derive(Debug, Default)]
+struct RateClock {
+    until: AtomicU64,
+    rate: AtomicU64,
+}
+
+impl RateClock {
+    /// The time at `rate`. Bytes that were sent at a low rate must not keep a raised one waiting.
+    fn at_rate(&self, now: Nanos, rate: u64) -> &AtomicU64 {
+        let before = self.rate.swap(rate, Ordering::Relaxed);
+        if before != rate {
+            let left = self.until.load(Ordering::Relaxed).saturating_sub(now.get());
+            let left = u128::from(left) * u128::from(before.max(1)) / u128::from(rate.max(1));
+            let left = u64::try_from(left).unwrap_or(u64::MAX);
+            self.until.store(now.get().saturating_add(left), Ordering::Relaxed);
+        }
+        &self.until
+    }
 }
 
 /// The throttle rates for one follower's replica, in bytes per second; `None` means unlimited.
@@ -43,10 +64,7 @@ pub(super) struct Rates {
 impl Default for ReplicationThrottle {
     /// Creates a throttle with no bytes recorded.
     fn default() -> Self {
-        Self {
-            sent_until: AtomicU64::new(0),
-            received_until: std::array::from_fn(|_| AtomicU64::new(0)),
-        }
+        Self { sent: RateClock::default(), received: std::array::from_fn(|_| RateClock::default()) }
     }
 }
 
@@ -54,14 +72,14 @@ impl ReplicationThrottle {
     /// Returns how long to pause sending to `follower`, if its rate is exceeded.
     pub(super) fn pause(&self, now: Nanos, follower: BrokerId, rates: Rates) -> Option<Duration> {
         let deadlines =
-            self.limits(follower, rates).map(|(until, _)| until.load(Ordering::Relaxed));
+            self.limits(now, follower, rates).map(|(until, _)| until.load(Ordering::Relaxed));
         let until = deadlines.max().filter(|until| *until > now.get())?;
         Some(Duration::from_nanos(until - now.get()).min(PAUSE_MAX))
     }
 
     /// Records that `bytes` were sent to `follower`.
     pub(super) fn record(&self, now: Nanos, follower: BrokerId, rates: Rates, bytes: usize) {
-        for (until, rate) in self.limits(follower, rates) {
+        for (until, rate) in self.limits(now, follower, rates) {
             let cost = u128::from(bytes as u64) * 1_000_000_000 / u128::from(rate.max(1));
             let cost = u64::try_from(cost).unwrap_or(u64::MAX);
             let advance = |until: u64| Some(until.max(now.get()).saturating_add(cost));
@@ -70,10 +88,15 @@ impl ReplicationThrottle {
         }
     }
 
-    fn limits(&self, follower: BrokerId, rates: Rates) -> impl Iterator<Item = (&AtomicU64, u64)> {
+    fn limits(
+        &self,
+        now: Nanos,
+        follower: BrokerId,
+        rates: Rates,
+    ) -> impl Iterator<Item = (&AtomicU64, u64)> {
         let slot = usize::try_from(follower.get()).unwrap_or(0) % FOLLOWER_SLOTS;
-        let sending = rates.sending.map(|rate| (&self.sent_until, rate));
-        let receiving = rates.receiving.map(|rate| (&self.received_until[slot], rate));
+        let sending = rates.sending.map(|rate| (self.sent.at_rate(now, rate), rate));
+        let receiving = rates.receiving.map(|rate| (self.received[slot].at_rate(now, rate), rate));
         sending.into_iter().chain(receiving)
     }
 }
@@ -162,6 +185,15 @@ mod tests {
         throttle.record(at(10_000), id(2), rates, 5_000_000);
         assert_eq!(throttle.pause(at(10_000), id(2), rates), Some(PAUSE_MAX));
         assert_eq!(throttle.pause(at(14_900), id(2), rates), Some(Duration::from_millis(100)));
+    }
+
+    #[test]
+    fn raised_rate_applies_to_the_bytes_already_sent() {
+        let throttle = ReplicationThrottle::default();
+        let rates = |rate| Rates { sending: Some(rate), receiving: Some(rate) };
+        throttle.record(at(0), id(2), rates(1_000), 1_000_000);
+        let pause = throttle.pause(at(0), id(2), rates(100_000_000));
+        assert_eq!(pause, Some(Duration::from_millis(10)));
     }
 
     #[test]

@@ -12,6 +12,7 @@ use security::tls::{self, HandshakeError, Identity};
 use crate::server::audit;
 use crate::server::caller::Principal;
 use crate::shard::Shard;
+use crate::shard::limits::{self, Limit};
 use crate::shard::listener::ListenerState;
 
 /// Why a connection was closed before its first request.
@@ -19,6 +20,8 @@ use crate::shard::listener::ListenerState;
 pub(crate) enum AdmissionError {
     #[error("the TLS handshake failed: {0}")]
     Handshake(#[from] HandshakeError),
+    #[error("its address has too many unfinished TLS handshakes")]
+    TooManyHandshakes,
     #[error("the subject of the client certificate cannot be parsed")]
     InvalidSubject,
     #[error("no mapping rule matches the client certificate {0}")]
@@ -64,7 +67,9 @@ pub(crate) async fn secured(
             audit::authenticated(shard, peer, &principal.name, "SSL");
         }
         // Not audited: health probes connect and disconnect immediately.
-        Err(AdmissionError::Handshake(HandshakeError::Lost(_))) => {}
+        Err(
+            AdmissionError::Handshake(HandshakeError::Lost(_)) | AdmissionError::TooManyHandshakes,
+        ) => {}
         Err(reason) => audit::authentication_failed(shard, peer, "", &reason.to_string()),
     }
     opened
@@ -76,7 +81,11 @@ async fn accept(
     listener: &ListenerState,
     identity: &Identity,
 ) -> Result<OpenConnection, AdmissionError> {
-    let accepted = tls::accept(&shard.world, stream, identity, &shard.network.handshakes).await?;
+    let Some((_place, turns)) = shard.network.handshakes.enter(stream.peer_addr().ip()) else {
+        limits::reached(shard, Limit::Handshakes);
+        return Err(AdmissionError::TooManyHandshakes);
+    };
+    let accepted = tls::accept(&shard.world, stream, identity, &turns).await?;
     let principal = match &accepted.certificate {
         None => Principal::anonymous(),
         Some(certificate) => {

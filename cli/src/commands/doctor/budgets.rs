@@ -68,7 +68,15 @@ fn describe(page: &str) -> Option<String> {
         0.0 => String::new(),
         seconds => format!(", {:.2} ms per write", seconds * 1e3),
     };
-    Some(format!("{iops}, {bandwidth}{latency}"))
+    let waits = page.lines().filter(|it| {
+        it.starts_with("corelog_device_budget_wait_seconds_total") && it.contains("\"journal\"")
+    });
+    let waited: f64 = waits.filter_map(|it| it.rsplit(' ').next()?.parse::<f64>().ok()).sum();
+    let waited = match waited >= 1.0 {
+        true => format!("; since the start, writes have waited {waited:.0} s for these budgets"),
+        false => String::new(),
+    };
+    Some(format!("{iops}, {bandwidth}{latency}{waited}"))
 }
 
 #[cfg(test)]
@@ -84,6 +92,9 @@ mod tests {
         let expected = "2996 IOPS (learned), 125 MB/s (stated), 0.90 ms per write";
         assert_eq!(describe(page).as_deref(), Some(expected));
         assert!(describe(&page.replace("2996", "0")).unwrap().starts_with("no IOPS limit"));
+        let waits =
+            format!("{page}corelog_device_budget_wait_seconds_total{{io=\"journal\"}} 5.2\n");
+        assert!(describe(&waits).unwrap().ends_with("waited 5 s for these budgets"));
         let advice = |shards| advise(&format!("{page}corelog_storage_shards {shards}\n"));
         assert!(advice(2).is_none() && advice(16).unwrap().ends_with("storage-shards = 2"));
         assert_eq!(describe("corelog_requests_total 1\n"), None);

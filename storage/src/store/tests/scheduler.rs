@@ -276,3 +276,14 @@ fn journal_grows_instead_of_flushing_many_new_logs() {
         assert_eq!(store.stats().segment_bytes, 0);
     });
 }
+
+#[test]
+fn stalled_write_pauses_a_replica_copy_only_briefly() {
+    on_volume(DeviceLimits::default(), async |volume| {
+        let (store, log) = volume.logs(0..1).await.remove(0);
+        let write = Latency { min: 10 * SECOND, jitter: MILLISECOND };
+        volume.disk.set_faults(DiskFaults { write, ..volume.disk.faults() });
+        append(&store, &log, 100).await;
+        assert_eq!(store.charge_catch_up(1 << 20), volume.world.now() + SECOND);
+    });
+}
