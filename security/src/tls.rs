@@ -54,8 +54,8 @@ pub struct TlsConnection {
 }
 
 /// Performs the server side of a handshake. Each step holds a permit of each of `turns` until the
-/// shard has run other tasks, which bounds the delay that concurrent handshakes cause for established
-/// connections.
+/// shard has run other tasks, which bounds the delay that concurrent handshakes cause for
+/// established connections.
 ///
 /// # Errors
 /// Fails if the connection is lost or the peer violates the protocol. An alert is sent if possible.

@@ -7,8 +7,7 @@
 //! ```
 //! A pass covers the log from its start to the last offset in the key map. Each set of adjacent
 //! segments is replaced separately, in order. After a crash some sets may be replaced and others
-//! not, and the next pass starts over. Readers of an old segment continue with the file they have
-//! open.
+//! not, and the next pass starts over. Readers of an old segment keep the file they have open.
 
 mod keys;
 mod output;
@@ -48,8 +47,7 @@ pub(crate) struct CompactionState {
     pub(crate) limits: Cell<CompactionLimits>,
     /// Whether a compaction pass is running. Two concurrent passes would write the same files.
     running: Cell<bool>,
-    /// The ids of the logs that have had their turn. They wait until every other due log has, so
-    /// that one which is always the dirtiest, or always fails, does not starve the rest.
+    /// The ids of the logs that have had a pass since every due log last had one.
     attempted: RefCell<BTreeSet<u32>>,
     /// Dirty bytes that can be compacted, summed over all logs.
     pub(crate) bytes: Cell<u64>,

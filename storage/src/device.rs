@@ -3,8 +3,8 @@
 //! Cloud volumes have two budgets: operations per second and bytes per second. I/O beyond a budget
 //! is queued, often for tens of milliseconds. The stores report their I/O to the [`Device`], the
 //! [`estimator`] derives the budgets from those reports, and the stores delay I/O that would exceed
-//! a budget (`store/scheduler.rs`). With or without a budget, the [`window`] limits background I/O by
-//! the latency of journal writes. `docs/internals/device.md` explains the design.
+//! a budget (`store/scheduler.rs`). With or without a budget, the [`window`] limits background I/O
+//! by the latency of journal writes. `docs/internals/device.md` explains the design.
 //!
 //! A budget is enforced with a virtual clock, as in the generic cell rate algorithm: each operation
 //! advances the clock by its cost, and an operation that can wait does so while the clock is ahead

@@ -78,9 +78,8 @@ fn records_offsets_and_producers_survive_shard_count_changes() {
         let log = fs::read_to_string(&server.plan.log).unwrap();
         let message = log.lines().rfind(|line| line.contains("the number of shards has changed"));
         assert!(
-            message.is_some_and(
-                |it| it.contains(&format!("now={shards} storage_shards={storage_shards}"))
-            ),
+            message.is_some_and(|it| it.contains(&format!("now={shards} "))
+                && it.contains(&format!("storage_shards={storage_shards} "))),
             "{log}"
         );
     }

@@ -68,7 +68,7 @@ class Server(Node):
         super().__init__("setpriv", [], cluster.work / f"node-{node_id}.log")
         self.disk = Disk(cluster.work / f"node-{node_id}")
         self.cluster, self.id, self.directory = cluster, node_id, self.disk.mount_point / "data"
-        self.shards, self.is_wanted = 2, False
+        self.shards, self.storage_shards, self.is_wanted = 2, 2, False
         iptables(f"-t mangle -A OUTPUT -p tcp --syn -m owner "
                  f"--gid-owner {FIRST_GROUP_ID + node_id} -j CONNMARK --set-mark {node_id}")
 
@@ -79,7 +79,7 @@ class Server(Node):
             "id": self.id, "dir": self.directory, "config": self.cluster.work / "server.toml",
             "quorum": ",".join(f"{it}@{address(it)}:{COORDINATOR_PORT}" for it in QUORUM),
             "rack": f"rack-{self.id}", "shards": self.shards, "memory": "64MiB",
-            "object-storage": self.cluster.object_store,
+            "storage-shards": self.storage_shards, "object-storage": self.cluster.object_store,
             **{name: f"{address(self.id)}:{port}" for name, port in ports.items()},
         }
         self.arguments = [f"--regid={FIRST_GROUP_ID + self.id}", "--clear-groups",

@@ -113,7 +113,9 @@ class Faults:
     @contextmanager
     def reshard(self, node):
         self.random.choice([node.stop, node.kill])()
-        node.shards = self.random.choice([it for it in (1, 2, 3) if it != node.shards])
+        layouts = [(shards, storage) for shards in (1, 2, 3) for storage in range(1, shards + 1)]
+        layouts.remove((node.shards, node.storage_shards))
+        node.shards, node.storage_shards = self.random.choice(layouts)
         node.start()
         yield
 

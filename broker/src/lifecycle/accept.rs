@@ -11,8 +11,8 @@ use crate::shard::limits::{self, Limit};
 use crate::shard::listener::{ListenerState, WireProtocol};
 use crate::shard::{Shard, settings};
 
-/// Enough to empty the kernel's backlog while handshakes keep the shard busy. No limit for an address
-/// applies there.
+/// Enough to empty the kernel's backlog while handshakes keep the shard busy. No limit for an
+/// address applies there.
 const ACCEPTS_PER_STEP: usize = 16;
 
 pub(super) async fn accept_all(

@@ -23,7 +23,7 @@ pub(crate) mod progress;
 use cache::RemoteCache;
 use progress::LeaderProgress;
 
-/// The largest write to a store on the broker's disk, which delays a producer that starts meanwhile.
+/// The largest write to a store on the broker's disk. It delays a producer that starts meanwhile.
 const STEP_BYTES_MAX: usize = 4 << 20;
 
 /// The work on a partition's remote tier that can fail.

@@ -180,7 +180,8 @@ fn validation() {
 #[test]
 fn core_busy() {
     run(SINGLE, async |fixture| {
-        let costs = CpuCosts { poll: Duration::from_micros(30), ..CpuCosts::default() };
+        // At most 1,024 slow requests can wait for their explanation.
+        let costs = CpuCosts { poll: Duration::from_micros(60), ..CpuCosts::default() };
         fixture.sim.set_cpu_costs(machine(1), costs);
         fixture.write(100, 100, ms(200)).await;
         let tasks = fixture.expect("core-busy").await.evidence.tasks;

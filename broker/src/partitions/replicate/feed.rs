@@ -55,7 +55,7 @@ pub(crate) struct PartitionUpdate {
     pub(crate) pieces: Vec<RecordSlice>,
 }
 
-/// What a session tells its feeds on other shards, as [`Nanos`].
+/// The times that a session shares with its feeds on other shards, as [`Nanos`].
 #[derive(Default)]
 pub(crate) struct SessionTimes {
     /// When a request last showed that the follower is connected.
