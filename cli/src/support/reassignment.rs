@@ -152,7 +152,8 @@ impl Reassignment {
             let (topic, index) = &it.current.partition;
             Some((it, topics.get(topic.as_str())?.partition(*index)?))
         });
-        // A move that only adds replicas has its target's replicas from the start.
+        // If a move only adds replicas, the replica list equals the target as soon as the move
+        // begins. Only the ISR shows whether the copy is complete.
         let copying = views.clone().filter(|(it, view)| {
             it.to.iter().any(|id| !it.current.replicas.contains(id) && !view.in_sync.contains(id))
         });

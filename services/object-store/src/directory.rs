@@ -24,7 +24,8 @@ use crate::Executor;
 /// The suffix of a file that is being written. A listing shows such a file as an empty object, so
 /// that the leftovers of a crash are deleted like other orphans.
 const TEMPORARY: &str = ".tmp";
-/// The suffix of such a file if that name is taken. No listing shows it.
+/// The suffix of a file that is being written while another attempt's `.tmp` file for the same key
+/// exists. Listings omit these files.
 const SECOND_TEMPORARY: &str = ".retry";
 
 #[derive(Clone)]

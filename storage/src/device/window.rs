@@ -105,7 +105,8 @@ impl Window {
         let usual = self.undisturbed.load(Relaxed) as f64;
         let is_disturbed =
             self.in_flight.load(Relaxed) > 0 || self.last_completion.load(Relaxed) > nanos(since);
-        // Continuous background I/O must not preserve the average of a slow period.
+        // While background I/O never pauses, no write is undisturbed. A much faster write then
+        // shows that the average dates from a time when the disk was slow.
         if !is_disturbed || took * 2.0 < usual {
             let average = usual + GAIN * (took.min(usual * 2.0) - usual);
             self.undisturbed.store(if usual == 0.0 { took } else { average } as u64, Relaxed);

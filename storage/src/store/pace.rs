@@ -103,7 +103,8 @@ impl StoreInner {
 
     /// Whether the flush pass that frees journal files has time to spare.
     pub(crate) fn can_flush_wait(&self) -> bool {
-        // The pass begins with a quarter of the files free, and frees none before it ends.
+        // A flush pass begins with a quarter of the journal files free, and frees none before it
+        // ends. Stop waiting early, or producers would find the journal full.
         let has_slack = |ring: &Ring| ring.free.len() * 5 > ring.slots();
         self.pause().is_some()
             && !self.must_exceed_budget()

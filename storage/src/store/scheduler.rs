@@ -100,7 +100,7 @@ const fn cost_of(bytes: usize) -> Cost {
 }
 
 impl Store {
-    /// The log directory.
+    /// The broker's data directory, which all shards share.
     pub fn dir(&self) -> &Path {
         &self.0.config.dir
     }

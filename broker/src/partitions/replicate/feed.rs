@@ -55,7 +55,8 @@ pub(crate) struct PartitionUpdate {
     pub(crate) pieces: Vec<RecordSlice>,
 }
 
-/// The times that a session shares with its feeds on other shards, as [`Nanos`].
+/// Timestamps, as [`Nanos`], that the shard with a follower's connection writes and that the shards
+/// with its partitions read.
 #[derive(Default)]
 pub(crate) struct SessionTimes {
     /// When a request last showed that the follower is connected.
