@@ -219,14 +219,20 @@ impl StoreInner {
                 || self.memory.released.waiting() > 0
                 || self.is_flush_urgent()
         };
-        for at in (0..bytes).step_by(budget::OPERATION_BYTES) {
-            let end = bytes.min(at + budget::OPERATION_BYTES as u64);
+        let mut at = 0;
+        while at < bytes {
+            let piece = if is_urgent() { usize::MAX } else { self.piece_bytes() };
+            let piece = piece.min(budget::OPERATION_BYTES).min((bytes - at) as usize);
             let is_behind = || at < 3 * (position() - start) || is_urgent();
             if at > 0 && !is_behind() {
-                self.world.sleep(PAUSE_MAX / 2).await;
+                self.world
+                    .sleep(PAUSE_MAX / 2 * piece as u32 / budget::OPERATION_BYTES as u32)
+                    .await;
             }
-            let class = (Work::Flush, (end - at) as usize);
-            self.schedule(class, is_behind, file.zero(at..end)).await?;
+            // A known budget already paces the zeros.
+            let work = if self.config.device.is_limited() { Work::Flush } else { Work::Create };
+            self.schedule((work, piece), is_behind, file.zero(at..at + piece as u64)).await?;
+            at += piece as u64;
         }
         Ok(())
     }

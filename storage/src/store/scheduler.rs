@@ -32,7 +32,7 @@ pub(crate) enum Work {
     /// Writes that keep the journal and memory from filling up. They must keep up with the
     /// producers, so the journal's growth paces them (`pace.rs`), and not the window.
     Flush,
-    /// Making new segment files durable.
+    /// Zeroing new journal files, and making new segment files durable.
     Create,
     /// Reads of uncached records: for consumers, replicas, uploads, compaction and scrubbing.
     Read,

@@ -258,7 +258,7 @@ fn records_are_written_once_when_bandwidth_is_the_limit() {
             assert!(volume.device.stats().is_bandwidth_bound, "{:?}", volume.device.stats());
             // The flusher catches up, and the journal grows to its usual size.
             volume.world.sleep(3 * SECOND).await;
-            let appended = volume.measure(2).await.len() as u32 * bytes / 2;
+            let appended = volume.measure(6).await.len() as u32 * bytes / 6;
             // Writing twice would allow less than half of the bandwidth.
             assert!(appended > BANDWIDTH / 3 * 2, "{refill:?}: {appended} bytes per second");
         });
