@@ -28,6 +28,9 @@ use crate::shard::latency::trace::LastFollower;
 
 /// How long a high watermark update is delayed so that it can be sent together with records.
 const HIGH_WATERMARK_LINGER: Duration = Duration::from_millis(5);
+/// How long one response may read from disk for in-sync replicas. The follower sends no request
+/// meanwhile, so hundreds of slow reads would remove it from the ISR of every partition.
+const DISK_TIME_MAX: Duration = Duration::from_millis(20);
 /// A connected follower sends a request at least every 500 ms.
 const CONNECTED_WITHIN: Duration = Duration::from_millis(1_500);
 /// How long a follower's request shows that the follower has no other leader. The controller can
@@ -285,7 +288,7 @@ impl Feed {
             left = left.saturating_sub(update.outcome.batch_bytes as usize);
             updates.push(update);
         }
-        let mut any = !first;
+        let (mut any, mut disk_time) = (!first, Duration::ZERO);
         let count = self.ready.borrow().len();
         for _ in 0..count {
             if left == 0 {
@@ -296,7 +299,10 @@ impl Feed {
             if rates.is_some_and(|rates| self.throttle(partition, rates)) {
                 continue;
             }
-            let Some((update, more)) = self.read(partition, left, !any).await else { continue };
+            let Some((update, more)) = self.read(partition, left, !any, &mut disk_time).await
+            else {
+                continue;
+            };
             let bytes = update.outcome.batch_bytes as usize;
             if let Some((rates, shard)) = rates.zip(self.shard.upgrade()) {
                 shard.replication.followers.pace.record(
@@ -380,6 +386,7 @@ impl Feed {
         id: TopicPartition,
         bytes_max: usize,
         first: bool,
+        disk_time: &mut Duration,
     ) -> Option<(PartitionUpdate, bool)> {
         let (partition, from, last_sent, epoch) = {
             let mut readers = self.readers.borrow_mut();
@@ -400,7 +407,16 @@ impl Feed {
             let read = match log.try_read(from, limit).transpose() {
                 Some(read) => read,
                 None if self.is_catching_up(id) => self.take_cold(id, removal, limit)?,
-                None => log.read(from, limit).await,
+                None if *disk_time >= DISK_TIME_MAX => {
+                    self.mark_ready(id);
+                    return None;
+                }
+                None => {
+                    let world = self.shard.upgrade()?.world.clone();
+                    let (began, read) = (world.now(), log.read(from, limit).await);
+                    *disk_time += world.now().since(began);
+                    read
+                }
             };
             read.map_err(|error| match error {
                 ReadError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
