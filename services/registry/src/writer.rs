@@ -226,8 +226,13 @@ fn new_producer(cluster: &Cluster) -> std::result::Result<Producer, ClientError>
 async fn prepare_topic(cluster: &Cluster) -> AppendResult {
     let admin = Admin::new(cluster);
     if let Err(ClientError::NoSuchTopic(_)) = admin.describe_topic(TOPIC).await {
-        let replicas =
-            admin.describe_cluster().await?.brokers.len().clamp(1, MAX_REPLICATION_FACTOR);
+        let brokers = admin.describe_cluster().await?.brokers;
+        // Brokers that are down, or have not started yet, must not reduce the replicas for good.
+        let configs = admin.describe_cluster_configs(brokers.first().map(|it| it.id)).await;
+        let default =
+            configs.into_iter().flatten().find(|it| it.name == "default.replication.factor");
+        let default = default.and_then(|it| it.value?.parse().ok()).unwrap_or(1);
+        let replicas = brokers.len().max(default).clamp(1, MAX_REPLICATION_FACTOR);
         let topic = NewTopic::named(TOPIC).partitions(1).replication_factor(replicas as i16);
         match admin.create_topic(&topic.config("cleanup.policy", "compact")).await {
             Ok(()) => tracing::info!(replicas, "created the topic {TOPIC}"),
