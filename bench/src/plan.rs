@@ -26,9 +26,15 @@ pub struct Plan {
     /// If set, connect with TLS using these CA certificates and optional client certificate.
     #[serde(skip)]
     pub trust: Option<Trust>,
-    /// If set, authenticate with SASL/SCRAM-SHA-512. The session must outlast the run.
+    /// If set, authenticate with SASL. The session must outlast the run.
     #[serde(skip)]
     pub credentials: Option<Credentials>,
+    /// The SASL mechanism for `credentials`.
+    #[serde(skip)]
+    pub mechanism: client::SaslMechanism,
+    /// The OAuth token to authenticate with instead.
+    #[serde(skip)]
+    pub token: Option<client::Secret>,
     /// The topic name. A run that produces creates the topic if it does not exist.
     pub topic: String,
     /// Number of partitions to use, starting at partition 0.
@@ -278,6 +284,8 @@ mod tests {
             protocol: WireProtocol::Kafka,
             trust: None,
             credentials: None,
+            mechanism: client::SaslMechanism::default(),
+            token: None,
             topic: "t".to_owned(),
             partitions: 6,
             produce: Some(ProducePlan::default()),

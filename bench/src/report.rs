@@ -422,6 +422,8 @@ mod tests {
             protocol: client::WireProtocol::Kafka,
             trust: None,
             credentials: None,
+            mechanism: client::SaslMechanism::default(),
+            token: None,
             topic: "t".to_owned(),
             partitions: 1,
             produce: Some(ProducePlan { rate, ..ProducePlan::default() }),

@@ -56,6 +56,8 @@ impl Stage {
             client_id: "corelog-bench".to_owned(),
             trust: plan.trust.clone(),
             credentials: plan.credentials.clone(),
+            mechanism: plan.mechanism,
+            token: plan.token.clone(),
             ..ClusterConfig::default()
         };
         // A stall of the broker must show in the latencies, not end the run.

@@ -32,6 +32,8 @@ fn plan(produce: ProducePlan) -> Plan {
         protocol: WireProtocol::Kafka,
         trust: None,
         credentials: None,
+        mechanism: client::SaslMechanism::default(),
+        token: None,
         topic: "load".to_owned(),
         partitions: 3,
         produce: Some(produce),

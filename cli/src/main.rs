@@ -1,5 +1,4 @@
 //! The `corelog` binary: broker, coordinator and command-line tools.
-#![expect(clippy::print_stderr, reason = "this is a command line tool")]
 
 /// One module for each subcommand.
 mod commands {
@@ -8,6 +7,7 @@ mod commands {
     pub(crate) mod broker;
     pub(crate) mod clients;
     pub(crate) mod cluster;
+    pub(crate) mod console;
     pub(crate) mod consume;
     pub(crate) mod coordinator;
     pub(crate) mod debug;
@@ -19,6 +19,7 @@ mod commands {
     pub(crate) mod log;
     pub(crate) mod manual;
     pub(crate) mod produce;
+    pub(crate) mod profile;
     pub(crate) mod quota;
     pub(crate) mod registry;
     pub(crate) mod schema;
@@ -35,6 +36,7 @@ mod support {
     pub(crate) mod allocator;
     pub(crate) mod args;
     pub(crate) mod client_summary;
+    pub(crate) mod command_line;
     pub(crate) mod configs;
     pub(crate) mod connect;
     pub(crate) mod console;
@@ -52,6 +54,7 @@ mod support {
     pub(crate) mod output;
     pub(crate) mod password;
     pub(crate) mod print;
+    pub(crate) mod profiles;
     pub(crate) mod progress;
     pub(crate) mod reassignment;
     pub(crate) mod registry;
@@ -76,6 +79,7 @@ use crate::commands::bench::{self, BenchCommand};
 use crate::commands::broker::{self, BrokerArgs};
 use crate::commands::clients::{self, ClientsArgs};
 use crate::commands::cluster::{self, ClusterCommand};
+use crate::commands::console::{self, ConsoleCommandArgs};
 use crate::commands::consume::{self, ConsumeArgs};
 use crate::commands::coordinator::{self, CoordinatorArgs};
 use crate::commands::debug::{self, DebugCommand};
@@ -87,6 +91,7 @@ use crate::commands::latency::{self, LatencyArgs};
 use crate::commands::log::{self, LogCommand};
 use crate::commands::manual::{self, CompletionsArgs, ManArgs};
 use crate::commands::produce::{self, ProduceArgs};
+use crate::commands::profile::{self, ProfileCommand};
 use crate::commands::quota::{self, QuotaCommand};
 use crate::commands::registry::{self, RegistryArgs};
 use crate::commands::schema::{self, SchemaArgs};
@@ -96,7 +101,9 @@ use crate::commands::topic::{self, TopicCommand};
 use crate::commands::transaction::{self, TransactionCommand};
 use crate::commands::user::{self, UserCommand};
 use crate::support::allocator::Allocator;
+use crate::support::command_line;
 use crate::support::error::CliError;
+use crate::support::print::UntilClosed;
 
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;
@@ -130,6 +137,11 @@ enum Command {
     Broker(BrokerArgs),
     /// Run a schema registry for a Corelog or Apache Kafka cluster.
     Registry(RegistryArgs),
+    /// Run the web console for one or several Corelog or Apache Kafka clusters.
+    Console(ConsoleCommandArgs),
+    /// Save connection settings under a name, and choose the default.
+    #[command(subcommand, arg_required_else_help = true)]
+    Profile(ProfileCommand),
     /// Check the health of a broker on this machine.
     Health(HealthArgs),
     /// Check this machine for problems that slow down a broker or prevent it from starting.
@@ -156,10 +168,10 @@ enum Command {
     /// Collect diagnostics for a bug report.
     #[command(subcommand, arg_required_else_help = true)]
     Debug(DebugCommand),
-    /// Set SCRAM passwords, and list and remove users.
+    /// Create, list and delete users, and set their passwords.
     #[command(subcommand, arg_required_else_help = true)]
     User(UserCommand),
-    /// List, set and remove client quotas.
+    /// List, set and delete client quotas.
     #[command(subcommand, arg_required_else_help = true)]
     Quota(QuotaCommand),
     /// List, register, check, compare and delete schemas in the schema registry.
@@ -188,10 +200,14 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    let command = Cli::parse().command;
+    if std::env::var_os(command_line::COMPLETE_VARIABLE).is_some() {
+        command_line::complete(Cli::command);
+    }
+    let arguments = command_line::move_global_flags(Cli::command, std::env::args_os().collect());
+    let command = Cli::parse_from(arguments).command;
     let (code, error) = match run(command) {
         Ok(code) => (code, None),
-        // A closed pipe, as in `corelog consume orders | head`, is not an error.
+        // Only commands that just read end at a closed pipe, as in `corelog consume orders | head`.
         Err(error) if error.is_broken_pipe() => (ExitCode::SUCCESS, None),
         Err(error) => (ExitCode::FAILURE, Some(error)),
     };
@@ -200,37 +216,40 @@ fn main() -> ExitCode {
 }
 
 fn run(command: Command) -> Result<ExitCode, CliError> {
+    let out = &mut UntilClosed(std::io::stdout());
     match command {
         Command::Dev(args) => dev::run(&args)?,
         Command::Server(args) => server::run(&args)?,
         Command::Coordinator(args) => coordinator::run(&args)?,
         Command::Broker(args) => broker::run(&args)?,
         Command::Registry(args) => registry::run(&args)?,
+        Command::Console(args) => console::run(&args)?,
+        Command::Profile(command) => profile::run(&command, out)?,
         Command::Services => support::services::child::run()?,
-        Command::Health(args) => health::run(&args, &mut std::io::stdout().lock())?,
-        Command::Doctor(args) => return doctor::run(&args, &mut std::io::stdout().lock()),
-        Command::Topic(command) => topic::run(command, &mut std::io::stdout().lock())?,
-        Command::Acl(command) => acl::run(command, &mut std::io::stdout().lock())?,
-        Command::Cluster(command) => cluster::run(command, &mut std::io::stdout().lock())?,
-        Command::Clients(args) => clients::run(&args, &mut std::io::stdout().lock())?,
-        Command::Latency(args) => latency::run(&args, &mut std::io::stdout().lock())?,
-        Command::Debug(command) => debug::run(&command, &mut std::io::stdout().lock())?,
-        Command::Group(command) => group::run(command, &mut std::io::stdout().lock())?,
+        Command::Health(args) => health::run(&args, out)?,
+        Command::Doctor(args) => return doctor::run(&args, out),
+        Command::Topic(command) => topic::run(command, out)?,
+        Command::Acl(command) => acl::run(command, out)?,
+        Command::Cluster(command) => cluster::run(command, out)?,
+        Command::Clients(args) => clients::run(&args, out)?,
+        Command::Latency(args) => latency::run(&args, out)?,
+        Command::Debug(command) => debug::run(&command, out)?,
+        Command::Group(command) => group::run(command, out)?,
         Command::Transaction(command) => {
-            transaction::run(command, &mut std::io::stdout().lock())?;
+            transaction::run(command, out)?;
         }
-        Command::User(command) => user::run(command, &mut std::io::stdout().lock())?,
-        Command::Quota(command) => quota::run(&command, &mut std::io::stdout().lock())?,
+        Command::User(command) => user::run(command, out)?,
+        Command::Quota(command) => quota::run(&command, out)?,
         Command::Completions(args) => {
-            manual::completions(&args, Cli::command(), &mut std::io::stdout().lock())?;
+            manual::completions(&args, out)?;
         }
-        Command::Man(args) => manual::man(&args, Cli::command(), &mut std::io::stdout().lock())?,
-        Command::Schema(args) => return schema::run(args, &mut std::io::stdout().lock()),
+        Command::Man(args) => manual::man(&args, Cli::command(), out)?,
+        Command::Schema(args) => return schema::run(args, out),
         Command::Produce(args) => produce::run(&args)?,
         Command::Consume(args) => consume::run(&args)?,
-        Command::Tier(command) => return tier::run(&command, &mut std::io::stdout().lock()),
+        Command::Tier(command) => return tier::run(&command, out),
         Command::Log(command) => return log::run(&command),
-        Command::Bench(command) => bench::run(command, &mut std::io::stdout().lock())?,
+        Command::Bench(command) => bench::run(command, out)?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -244,5 +263,35 @@ mod tests {
     #[test]
     fn clap_definition_is_consistent() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn every_command_with_a_result_has_json() {
+        fn without_json(command: &clap::Command) -> Vec<&str> {
+            let has_json = command.has_subcommands()
+                || command.get_arguments().any(|it| it.get_long() == Some("json"));
+            command
+                .get_subcommands()
+                .flat_map(without_json)
+                .chain((!has_json).then(|| command.get_name()))
+                .collect()
+        }
+        // These are servers, or their output is a document.
+        let expected = "dev server coordinator broker registry console dump matrix report completions man services";
+        assert_eq!(without_json(&Cli::command()).join(" "), expected);
+    }
+
+    #[test]
+    fn global_flags_work_in_any_position() {
+        for (given, expected) in [
+            ("-b x topic --json list", "topic list -b x --json"),
+            ("--profile=topic -bx user add topic", "user add --profile=topic -bx topic"),
+            ("latency --user show show 1", "latency show --user show 1"),
+            ("--json latency --since 1h", "latency --json --since 1h"),
+        ] {
+            let words = ["corelog"].into_iter().chain(given.split(' ')).map(Into::into);
+            let moved = super::command_line::move_global_flags(Cli::command, words.collect());
+            assert_eq!(moved[1..].join(" ".as_ref()), expected);
+        }
     }
 }

@@ -6,6 +6,7 @@ mod acls;
 mod browse;
 mod cluster_configs;
 mod cluster_key;
+pub(crate) mod config_changes;
 mod deleted_topics;
 pub(crate) mod formats;
 pub(crate) mod groups;
@@ -42,6 +43,9 @@ use crate::error::{ChannelError, ClientError};
 use crate::view::{ClusterView, TopicView};
 use crate::wire::ConfigResource;
 use crate::wire::Peer;
+
+/// The requests in flight of an operation that needs one for each topic or group.
+const CONCURRENT_REQUESTS: usize = 32;
 
 /// An admin client for topics, settings, groups, transactions, ACLs, users and replica placement.
 /// Cheap to clone.

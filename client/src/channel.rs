@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_lite::future::or;
+use protocol::kafka::Api;
 use runtime::sync::{Notify, OneshotReceiver, OneshotSender, Permit, Semaphore, oneshot};
 use runtime::{Nanos, Stream, TaskClass, World};
 use security::stream::{Receiver, Sender};
@@ -52,6 +53,9 @@ struct Shared {
     next_correlation: Cell<i32>,
     queues: RefCell<Queues>,
     in_flight: Semaphore,
+    in_flight_max: u64,
+    /// Admits the requests of a SASL exchange, while [`Channel::hold_requests`] holds the others.
+    sasl_in_flight: Semaphore,
     /// Wakes the send task when a request is queued or the connection closes.
     wake: Notify,
     ended: Notify,
@@ -154,6 +158,8 @@ impl Channel {
             next_correlation: Cell::new(1),
             queues: RefCell::default(),
             in_flight: Semaphore::new(config.in_flight_max.max(1) as u64),
+            in_flight_max: config.in_flight_max.max(1) as u64,
+            sasl_in_flight: Semaphore::new(1),
             wake: Notify::new(),
             ended: Notify::new(),
             reads_in_batches: Cell::new(false),
@@ -175,6 +181,21 @@ impl Channel {
     /// Waits until the number of in-flight requests is below the limit.
     pub(crate) async fn admit(&self) -> Admission {
         Admission(self.0.shared.in_flight.acquire(1).await)
+    }
+
+    /// Like [`Self::admit`], for a request that may be part of a SASL exchange.
+    pub(crate) async fn admit_api(&self, api: Api) -> Admission {
+        match api {
+            Api::SaslHandshake | Api::SaslAuthenticate => {
+                Admission(self.0.shared.sasl_in_flight.acquire(1).await)
+            }
+            _ => self.admit().await,
+        }
+    }
+
+    /// Waits for the requests in flight, and admits only those of SASL until the permit is dropped.
+    pub(crate) async fn hold_requests(&self) -> Permit {
+        self.0.shared.in_flight.acquire(self.0.shared.in_flight_max).await
     }
 
     /// Like [`Self::admit`], but returns `None` instead of waiting.

@@ -1,5 +1,7 @@
 //! The client's entry point: a pool of broker connections and a cache of cluster metadata.
 
+mod failover;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -9,6 +11,7 @@ use protocol::error_code::ErrorCode;
 use runtime::sync::Notify;
 use runtime::{Nanos, World};
 
+use self::failover::AddressState;
 use crate::call::TopicSelection;
 use crate::config::ClusterConfig;
 use crate::error::{ChannelError, ClientError};
@@ -30,6 +33,8 @@ struct Shared {
     topics: RefCell<BTreeMap<Rc<str>, CachedTopic>>,
     /// Round-robin counter that selects the first broker to try.
     turn: Cell<usize>,
+    /// The addresses that are tried last.
+    suspects: RefCell<BTreeMap<String, AddressState>>,
 }
 
 #[derive(Clone)]
@@ -63,8 +68,7 @@ impl Cluster {
             return Err(ClientError::Config("no bootstrap address is given".to_owned()));
         }
         let cluster = Self::unconnected(world, config);
-        let none = TopicSelection::Named { names: &[], auto_create: false };
-        cluster.fetch_metadata(none).await?;
+        cluster.refresh_view().await?;
         Ok(cluster)
     }
 
@@ -78,6 +82,7 @@ impl Cluster {
             view: RefCell::default(),
             topics: RefCell::default(),
             turn: Cell::new(0),
+            suspects: RefCell::default(),
         }))
     }
 
@@ -201,39 +206,9 @@ impl Cluster {
         self.fetch_metadata(TopicSelection::Named { names, auto_create: false }).await
     }
 
-    /// Fetches the current list of brokers.
-    pub(crate) async fn refresh_view(&self) -> Result<ClusterView, ClientError> {
-        let none = TopicSelection::Named { names: &[], auto_create: false };
-        Ok(self.fetch_metadata(none).await?.cluster)
-    }
-
     /// Fetches the metadata of all topics.
     pub(crate) async fn all_topics(&self) -> Result<Metadata, ClientError> {
         self.fetch_metadata(TopicSelection::All).await
-    }
-
-    /// Sends a Metadata request to each broker in turn until one responds, and caches the response.
-    async fn fetch_metadata(&self, selection: TopicSelection<'_>) -> Result<Metadata, ClientError> {
-        let mut last = None;
-        for address in self.addresses() {
-            let response = match self.peer_at(&address).await {
-                Ok(peer) => peer.metadata(selection).await,
-                Err(error) => Err(error.into()),
-            };
-            match response {
-                Ok(metadata) => {
-                    self.update_cache(&metadata);
-                    return Ok(metadata);
-                }
-                Err(error @ ClientError::Rejected { .. }) => return Err(error),
-                Err(error) => {
-                    tracing::debug!(address, %error, "metadata request failed");
-                    last = Some(error);
-                }
-            }
-        }
-        // `connect` ensures that there is at least one address, so `last` is set.
-        Err(last.unwrap_or(ClientError::Closed))
     }
 
     fn update_cache(&self, metadata: &Metadata) {
@@ -262,37 +237,6 @@ impl Cluster {
                 Err(_) => {}
             }
         }
-    }
-
-    /// Returns the addresses of known brokers, rotated on each call, followed by any other
-    /// bootstrap addresses.
-    fn addresses(&self) -> Vec<String> {
-        let mut addresses: Vec<String> =
-            self.0.view.borrow().brokers.iter().map(crate::view::Broker::address).collect();
-        let turn = self.0.turn.get();
-        self.0.turn.set(turn.wrapping_add(1));
-        if !addresses.is_empty() {
-            let start = turn % addresses.len();
-            addresses.rotate_left(start);
-        }
-        for address in &self.0.config.bootstrap {
-            if !addresses.contains(address) {
-                addresses.push(address.clone());
-            }
-        }
-        addresses
-    }
-
-    /// A connection to any broker.
-    pub(crate) async fn any_peer(&self) -> Result<Peer, ClientError> {
-        let mut last = None;
-        for address in self.addresses() {
-            match self.peer_at(&address).await {
-                Ok(peer) => return Ok(peer),
-                Err(error) => last = Some(error),
-            }
-        }
-        Err(last.map_or(ClientError::Closed, ClientError::Channel))
     }
 
     /// Returns a connection to the broker with id `broker`.

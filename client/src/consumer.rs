@@ -158,7 +158,7 @@ impl Consumer {
     }
 
     /// Stops fetching a partition and discards its buffered records.
-    pub(crate) fn unassign(&self, topic: &str, partition: i32) {
+    pub fn unassign(&self, topic: &str, partition: i32) {
         if let Some(id) = self.shared.find(topic, partition) {
             self.shared.positions.borrow_mut().unassign(id);
         }

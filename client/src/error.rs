@@ -47,7 +47,10 @@ pub enum ChannelError {
         what: String,
     },
     /// The peer supports no version of this API that the client can use.
-    #[error("{address} does not support {api} in any version that this client can use")]
+    #[error(
+        "{address} does not support {api} in any version that this client can use{}",
+        requirement(api)
+    )]
     Unsupported {
         /// The broker's `host:port`.
         address: String,
@@ -56,10 +59,24 @@ pub enum ChannelError {
     },
 }
 
+fn requirement(api: &str) -> &'static str {
+    match api {
+        "Inspect" => "; this needs Corelog brokers",
+        "ConsumerGroupHeartbeat" => "; joining a group needs KIP-848, as in Apache Kafka 4.0",
+        _ => "",
+    }
+}
+
+pub(crate) const BROKER_IS_ISOLATED: &str = "the broker is isolated from the controller; 'corelog cluster health' shows the state of the quorum";
 pub(crate) const PORT_USES_TLS: &str = "this port uses TLS";
 pub(crate) const PORT_USES_HTTP: &str = "this port uses HTTP";
 
 impl ChannelError {
+    /// Returns whether the broker runs, but is isolated from its cluster.
+    pub fn is_isolated(&self) -> bool {
+        matches!(self, Self::Lost { reason, .. } if reason == BROKER_IS_ISOLATED)
+    }
+
     /// Returns whether the peer responded to a plaintext request with TLS.
     pub fn is_tls_port(&self) -> bool {
         matches!(self, Self::Lost { reason, .. } if reason.ends_with(PORT_USES_TLS))

@@ -38,6 +38,7 @@ mod channel;
 mod cluster;
 mod config;
 mod consumer;
+mod dead_letter;
 mod error;
 #[cfg(test)]
 mod fake;
@@ -53,7 +54,10 @@ mod view;
 mod wire;
 
 pub use admin::acl_explanation::{AclExplanation, AclQuestion};
+pub use admin::config_changes::config_value;
 pub use admin::health::{ClusterHealth, ClusterNode, HealthProblem, Severity};
+pub use admin::lag::diagnosis::{LAG_WINDOW, LagCause, LagFinding, diagnose_lag};
+pub use admin::lag::sample::LagSample;
 pub use admin::lag::{OldestUnread, PartitionLag, Retention};
 pub use admin::offset_reset::{OffsetChange, OffsetResetPlan, ResetTarget};
 pub use admin::quotas::ClientQuota;
@@ -75,6 +79,7 @@ pub use config::{
 };
 pub use consumer::position::{OutOfRange, Seek};
 pub use consumer::{Consumer, Fetched, RecordView};
+pub use dead_letter::{DeadLetter, RedriveFilter};
 pub use error::{ChannelError, ClientError, ConsumeError, SendError, TransactionError};
 pub use group::{GroupConfig, GroupConsumer};
 pub use metadata::{acl, quota};

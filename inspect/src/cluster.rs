@@ -1,6 +1,8 @@
 //! The state of the whole cluster according to one broker's copy of the metadata. A broker reports
 //! it even while the coordinators have no quorum.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use crate::Query;
@@ -17,6 +19,24 @@ impl Query for ClusterQuery {
     type Report = ClusterReport;
 }
 
+/// Requests the partitions that have one of `brokers` in their ISR. Without a controller, those
+/// accept no `acks=all` writes while such a broker is down. Needs `DESCRIBE` on the cluster.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct InSyncQuery {
+    /// The broker ids.
+    pub brokers: BTreeSet<i32>,
+}
+
+impl Query for InSyncQuery {
+    const NAME: &'static str = "in-sync";
+    type Report = PartitionSet;
+}
+
+/// Whether `topic` belongs to the brokers or to the schema registry.
+pub fn is_internal_topic(topic: &str) -> bool {
+    topic.starts_with("__") || topic == "_schemas"
+}
+
 /// The coordinators, the registered brokers and the partitions that need attention.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterReport {
@@ -25,6 +45,9 @@ pub struct ClusterReport {
     /// The quorum as the controller reports it. Without a controller, the coordinators in the
     /// reporting broker's configuration.
     pub coordinators: Vec<CoordinatorStatus>,
+    /// Whether the brokers do not describe their quorum, as with ZooKeeper or a hosted service.
+    #[serde(skip)]
+    pub is_quorum_hidden: bool,
     /// All registered brokers, sorted by id.
     pub brokers: Vec<BrokerStatus>,
     /// The ids of the brokers that run in the process of a coordinator (`corelog server`) and had
@@ -111,7 +134,7 @@ pub struct PartitionSummary {
 pub struct PartitionSet {
     /// The number of partitions, including those of topics that the caller may not describe.
     pub count: usize,
-    /// At most [`EXAMPLES_MAX`] of them, as `topic:partition`.
+    /// At most [`EXAMPLES_MAX`] of them, as `topic:partition`. Internal topics come last.
     pub examples: Vec<String>,
 }
 
@@ -119,8 +142,14 @@ impl PartitionSet {
     /// Counts one partition. `topic` is `None` if the caller may not describe the topic.
     pub fn add(&mut self, topic: Option<&str>, partition: i32) {
         self.count += 1;
-        if let Some(topic) = topic.filter(|_| self.examples.len() < EXAMPLES_MAX) {
-            self.examples.push(format!("{topic}:{partition}"));
+        let Some(topic) = topic else { return };
+        let precedes = |name: &String| {
+            is_internal_topic(topic) || !name.split(':').next().is_some_and(is_internal_topic)
+        };
+        let position = self.examples.partition_point(precedes);
+        if position < EXAMPLES_MAX {
+            self.examples.insert(position, format!("{topic}:{partition}"));
+            self.examples.truncate(EXAMPLES_MAX);
         }
     }
 }

@@ -7,11 +7,13 @@
 
 pub mod backup;
 pub mod build;
+pub mod causes;
 pub mod certificates;
 pub mod clients;
 pub mod cluster;
 pub mod diagnostics;
 pub mod disk;
+pub mod fetchers;
 pub mod groups;
 pub mod history;
 pub mod latency;

@@ -8,7 +8,7 @@ finish() {
     kill -9 "${pids[@]}"; wait; cd /; umount "$tmp/volume"; rm -rf "$tmp"
 } 2>/dev/null
 trap finish EXIT
-export CORELOG_BOOTSTRAP=127.0.0.1:$((base+10))
+export XDG_CONFIG_HOME=$tmp/config CORELOG_BOOTSTRAP=127.0.0.1:$((base+10))
 
 # start NAME ARGUMENTS...: runs corelog in the background, with its output in NAME.out and NAME.log.
 start() { local name=$1; shift; "$bin" "$@" >"$name.out" 2>>"$name.log" & pids+=($!); }

@@ -96,6 +96,11 @@ impl Authorizer {
         self.0.as_ref().is_none_or(|checked| checked.topic(Operation::Describe, topic))
     }
 
+    /// Like [`Self::can_describe_topic`], for `READ`.
+    pub(crate) fn can_read_topic(&self, topic: &Topic) -> bool {
+        self.0.as_ref().is_none_or(|checked| checked.topic(Operation::Read, topic))
+    }
+
     /// Authorizes an operation on a topic that may not exist, so that a denial does not reveal
     /// whether it does. An unknown topic id, for which `name` is empty, is allowed.
     pub(crate) fn authorize_topic_name(

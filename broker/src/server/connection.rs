@@ -560,7 +560,7 @@ impl Connection {
         };
         // Cap the wait at the idle timeout, after which the connection would be closed anyway.
         let wait = wait.min(self.shard.config.limits.idle());
-        self.stats().on_throttled(wait);
+        self.stats().on_throttled(self.shard.world.now(), wait);
         let muted = or(self.shard.world.sleep(wait), or(gone, self.shard.until_stopping()));
         self.wait(reason, muted).await;
     }

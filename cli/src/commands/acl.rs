@@ -8,11 +8,12 @@ use client::acl::{
     ResourceType,
 };
 use client::{Admin, Cluster};
+use serde_json::json;
 
 use crate::support::args::ClusterArgs;
 use crate::support::connect::{cluster_config, with_cluster};
 use crate::support::error::CliError;
-use crate::support::print::{new_table, print_line};
+use crate::support::print::{new_table, print_line, print_result};
 
 mod apply;
 mod explain;
@@ -28,21 +29,25 @@ Examples:
   corelog acl list --principal User:alice
   corelog acl list --toml > rules.toml     edit it, then pass it to 'acl apply'")]
     List(ListArgs),
-    /// Add ACLs. They take effect immediately, including on open connections.
+    /// Create ACLs. They take effect immediately, including on open connections.
     #[command(after_help = "\
 Examples:
-  corelog acl add --allow User:alice --operation write --topic orders
-  corelog acl add --allow User:alice --operation read --topic orders- --prefixed    all topics with this prefix
-  corelog acl add --allow User:alice --operation read --group billing
-  corelog acl add --allow 'User:*' --operation describe --topic '*'
-  corelog acl add --deny User:bob --host 10.0.0.7 --operation all --topic orders")]
-    Add(AddArgs),
-    /// Remove the matching ACLs and print them.
+  corelog acl create --allow User:shop --producer --topic orders
+  corelog acl create --allow User:billing --consumer --topic orders --group billing
+  corelog acl create --allow User:alice --operation write --topic orders
+  corelog acl create --allow User:alice --operation read --topic orders- --prefixed    all topics with this prefix
+  corelog acl create --allow User:alice --operation read --group billing
+  corelog acl create --allow 'User:*' --operation describe --topic '*'
+  corelog acl create --deny User:bob --host 10.0.0.7 --operation all --topic orders")]
+    #[command(visible_alias = "add")]
+    Create(CreateArgs),
+    /// Delete the matching ACLs and print them.
     #[command(after_help = "\
 Examples:
-  corelog acl remove --allow User:alice --operation write --topic orders
-  corelog acl remove --principal User:alice      all ACLs of this principal")]
-    Remove(RemoveArgs),
+  corelog acl delete --allow User:alice --operation write --topic orders
+  corelog acl delete --principal User:alice      all ACLs of this principal")]
+    #[command(visible_alias = "remove")]
+    Delete(DeleteArgs),
     /// Show whether a principal may perform an operation, which ACL decides, and how to change the
     /// result.
     #[command(after_help = "\
@@ -124,20 +129,30 @@ pub(crate) struct RuleArgs {
     host: Option<String>,
 }
 
-/// Arguments of `corelog acl add`.
+/// Arguments of `corelog acl create`.
 #[derive(Debug, Args)]
-pub(crate) struct AddArgs {
+pub(crate) struct CreateArgs {
+    /// Allow what a producer needs: write on --topic and any --transactional-id, and read and write
+    /// on the topic's subjects in the schema registry.
+    #[arg(long, requires = "topic", conflicts_with_all = ["operation", "deny", "cluster_wide"])]
+    producer: bool,
+    /// Allow what a consumer needs: read on --topic, on its subjects and on --group.
+    #[arg(long, requires_all = ["topic", "group"], conflicts_with_all = ["operation", "deny", "cluster_wide"])]
+    consumer: bool,
     #[command(flatten)]
     rule: RuleArgs,
     #[command(flatten)]
     resource: ResourceArgs,
+    /// Print one JSON object per line.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
-/// Arguments of `corelog acl remove`.
+/// Arguments of `corelog acl delete`.
 #[derive(Debug, Args)]
-pub(crate) struct RemoveArgs {
+pub(crate) struct DeleteArgs {
     #[command(flatten)]
     rule: RuleArgs,
     /// Match both allow and deny ACLs of this principal.
@@ -145,6 +160,9 @@ pub(crate) struct RemoveArgs {
     principal: Option<String>,
     #[command(flatten)]
     resource: ResourceArgs,
+    /// Print one JSON object per line.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -153,8 +171,8 @@ impl AclCommand {
     fn cluster(&self) -> &ClusterArgs {
         match self {
             Self::List(args) => &args.cluster,
-            Self::Add(args) => &args.cluster,
-            Self::Remove(args) => &args.cluster,
+            Self::Create(args) => &args.cluster,
+            Self::Delete(args) => &args.cluster,
             Self::Explain(args) => &args.cluster,
             Self::Apply(args) => &args.cluster,
         }
@@ -168,8 +186,8 @@ pub(crate) fn run(command: AclCommand, out: &mut dyn Write) -> Result<(), CliErr
         let admin = Admin::new(&cluster);
         match command {
             AclCommand::List(args) => list(&admin, &args, out).await,
-            AclCommand::Add(args) => add(&admin, &args, out).await,
-            AclCommand::Remove(args) => remove(&admin, &args, out).await,
+            AclCommand::Create(args) => add(&admin, &args, out).await,
+            AclCommand::Delete(args) => remove(&admin, &args, out).await,
             AclCommand::Explain(args) => explain::run(&admin, &args, out).await,
             AclCommand::Apply(args) => apply::run(&admin, &args, out).await,
         }
@@ -251,20 +269,23 @@ async fn list(admin: &Admin, args: &ListArgs, out: &mut dyn Write) -> Result<(),
     print_acls(&acls, args.json, out)
 }
 
+fn acl_json(acl: &Acl) -> serde_json::Value {
+    json!({
+        "permission": acl.entry.permission.word(),
+        "principal": acl.entry.principal,
+        "host": acl.entry.host,
+        "operation": acl.entry.operation.word(),
+        "resource": acl.resource.word(),
+        "name": acl.name,
+        "pattern": acl.pattern.word(),
+    })
+}
+
 /// Prints one ACL per line, as a table or as JSON.
 fn print_acls(acls: &[Acl], as_json: bool, out: &mut dyn Write) -> Result<(), CliError> {
     if as_json {
         for acl in acls {
-            let line = serde_json::json!({
-                "permission": acl.entry.permission.word(),
-                "principal": acl.entry.principal,
-                "host": acl.entry.host,
-                "operation": acl.entry.operation.word(),
-                "resource": acl.resource.word(),
-                "name": acl.name,
-                "pattern": acl.pattern.word(),
-            });
-            print_line(out, &line.to_string())?;
+            print_line(out, &acl_json(acl).to_string())?;
         }
         return Ok(());
     }
@@ -284,13 +305,61 @@ fn print_acls(acls: &[Acl], as_json: bool, out: &mut dyn Write) -> Result<(), Cl
     print_line(out, &table.trim_fmt())
 }
 
-async fn add(admin: &Admin, args: &AddArgs, out: &mut dyn Write) -> Result<(), CliError> {
-    let acls = build_acls(&args.rule, &args.resource)?;
+async fn add(admin: &Admin, args: &CreateArgs, out: &mut dyn Write) -> Result<(), CliError> {
+    let acls = if args.producer || args.consumer {
+        preset_acls(args)?
+    } else {
+        build_acls(&args.rule, &args.resource)?
+    };
     admin.create_acls(&acls).await?;
     for acl in &acls {
-        print_line(out, &format!("added: {acl}"))?;
+        print_result(out, args.json, &acl_json(acl), &format!("added: {acl}"))?;
     }
     Ok(())
+}
+
+/// Builds the ACLs of `--producer` and `--consumer`. Both read and write imply describe.
+fn preset_acls(args: &CreateArgs) -> Result<Vec<Acl>, CliError> {
+    let ResourceArgs { topic, group, transactional_id, prefixed, .. } = args.resource.clone();
+    if group.is_some() && !args.consumer || transactional_id.is_some() && !args.producer {
+        return Err(CliError::Usage(
+            "--group needs --consumer, and --transactional-id needs --producer".to_owned(),
+        ));
+    }
+    let on = |topic| ResourceArgs { topic, prefixed, ..ResourceArgs::default() };
+    let mut grants = Vec::new();
+    grants.extend(
+        args.producer
+            .then(|| (Operation::Write, ResourceArgs { transactional_id, ..on(topic.clone()) })),
+    );
+    grants.extend(
+        args.consumer.then(|| (Operation::Read, ResourceArgs { group, ..on(topic.clone()) })),
+    );
+    let subjects = match topic.as_deref().unwrap_or(ANY) {
+        ANY => vec![ResourceArgs { prefixed: true, ..on(Some("/subjects/".to_owned())) }],
+        // A prefix such as `orders-` also matches `orders-value`, a subject of another topic.
+        prefix
+            if prefixed
+                && prefix.rsplit_once('-').is_some_and(|(_, rest)| {
+                    ["key", "value"].iter().any(|it| it.starts_with(rest))
+                }) =>
+        {
+            crate::support::print::note!(
+                "corelog: no subjects are included, because /subjects/{prefix} also matches those of a topic without this prefix"
+            );
+            Vec::new()
+        }
+        prefix if prefixed => vec![on(Some(format!("/subjects/{prefix}")))],
+        topic => ["key", "value"].map(|part| on(Some(format!("/subjects/{topic}-{part}")))).into(),
+    };
+    for subject in subjects {
+        grants.extend(args.producer.then(|| (Operation::Write, subject.clone())));
+        grants.push((Operation::Read, subject));
+    }
+    let acls = grants.iter().map(|(operation, on)| {
+        build_acls(&RuleArgs { operation: vec![*operation], ..args.rule.clone() }, on)
+    });
+    Ok(acls.collect::<Result<Vec<_>, _>>()?.concat())
 }
 
 /// Builds one ACL for each combination of principal, operation and resource.
@@ -340,11 +409,11 @@ fn is_valid_operation(acl: &Acl) -> bool {
     operation == Operation::All || acl.resource.operations().contains(&operation)
 }
 
-async fn remove(admin: &Admin, args: &RemoveArgs, out: &mut dyn Write) -> Result<(), CliError> {
+async fn remove(admin: &Admin, args: &DeleteArgs, out: &mut dyn Write) -> Result<(), CliError> {
     let filters = filters(args)?;
     let removed = admin.delete_acls(&filters).await?;
     for acl in &removed {
-        print_line(out, &format!("removed: {acl}"))?;
+        print_result(out, args.json, &acl_json(acl), &format!("removed: {acl}"))?;
     }
     if removed.is_empty() {
         return Err(CliError::Unfinished(
@@ -354,9 +423,9 @@ async fn remove(admin: &Admin, args: &RemoveArgs, out: &mut dyn Write) -> Result
     Ok(())
 }
 
-/// Builds the filters for `acl remove`. An omitted flag matches anything, but a principal or a
+/// Builds the filters for `acl delete`. An omitted flag matches anything, but a principal or a
 /// resource is required.
-fn filters(args: &RemoveArgs) -> Result<Vec<AclFilter>, CliError> {
+fn filters(args: &DeleteArgs) -> Result<Vec<AclFilter>, CliError> {
     let (rule, pattern, named) = (&args.rule, args.resource.pattern()?, args.resource.selected());
     let with_permission = |user: &Vec<String>, permission| {
         let one = move |user: &String| (Some(principal(user)), Some(permission));

@@ -303,6 +303,8 @@ pub(crate) fn run(command: BenchCommand, out: &mut impl Write) -> Result<(), Cli
         protocol: cluster.wire_protocol,
         trust: cluster.trust,
         credentials: cluster.credentials,
+        mechanism: cluster.mechanism,
+        token: cluster.token,
         topic: common.topic,
         partitions: common.partitions,
         produce,
@@ -368,7 +370,7 @@ fn run_plan(plan: &Plan, watch: Watch, log: Option<&Path>) -> Result<Outcome, Cl
         ::bench::run(&world, plan, watch, log.as_mut(), show_progress).await
     });
     if std::io::stderr().is_terminal() {
-        eprint!("\r\x1b[K");
+        _ = write!(std::io::stderr(), "\r\x1b[K");
     }
     outcome.map_err(CliError::Runtime)?.map_err(|error: BenchError| error.into())
 }
@@ -427,9 +429,12 @@ fn show_progress(progress: Progress) {
     if progress.is_warm {
         let p99_ms = progress.p99 as f64 / 1e6;
         let rate = progress.records_per_second;
-        eprint!("\r\x1b[K{elapsed:>4} of {total} s  {rate:>12.0} records/s  p99 {p99_ms:.2} ms");
+        _ = write!(
+            std::io::stderr(),
+            "\r\x1b[K{elapsed:>4} of {total} s  {rate:>12.0} records/s  p99 {p99_ms:.2} ms"
+        );
     } else {
-        eprint!("\r\x1b[K{elapsed:>4} of {total} s  warming up");
+        _ = write!(std::io::stderr(), "\r\x1b[K{elapsed:>4} of {total} s  warming up");
     }
 }
 

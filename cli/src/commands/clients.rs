@@ -11,7 +11,7 @@ use crate::support::args::ClusterArgs;
 use crate::support::client_summary::{ClientSummary, print_latency, summarize};
 use crate::support::connect::{cluster_config, with_cluster};
 use crate::support::error::CliError;
-use crate::support::print::{new_table, print_json, print_line};
+use crate::support::print::{new_table, note, print_json, print_line};
 use crate::support::reports::{from_all, human_ms, print_aligned, printable};
 use crate::support::size::{human_bytes, human_duration};
 
@@ -79,7 +79,7 @@ pub(crate) fn run(args: &ClientsArgs, out: &mut dyn Write) -> Result<(), CliErro
     for (broker, report) in reports.iter().filter(|_| !args.closed) {
         let (listed, matched) = (report.connections.len(), report.matched);
         if listed < matched {
-            eprintln!("corelog: broker {broker} lists only {listed} of its {matched} connections");
+            note!("corelog: broker {broker} lists only {listed} of its {matched} connections");
         }
     }
     if args.connections || args.closed {

@@ -5,12 +5,13 @@ use std::io::Write;
 
 use clap::{Args, Subcommand};
 use client::{Admin, Cluster, NamedPartition};
+use serde_json::json;
 
 use crate::support::args::ClusterArgs;
 use crate::support::connect::{cluster_config, with_cluster};
 use crate::support::error::CliError;
 use crate::support::members::{self, CertificatesArgs};
-use crate::support::print::print_line;
+use crate::support::print::print_result;
 use crate::support::throttle::ThrottleScope;
 
 mod backup;
@@ -85,6 +86,8 @@ Examples:
     Finalize(FinalizeArgs),
     /// Write the configuration files and certificates of a secure cluster.
     Init(init::InitArgs),
+    /// Write the files of one more broker for a cluster from 'cluster init'.
+    AddHost(init::AddHostArgs),
     /// Renew the certificates or replace the CAs that 'cluster init' wrote.
     Rotate(init::RotateArgs),
     /// Replace the key with which brokers authenticate each other, while the cluster runs.
@@ -134,6 +137,9 @@ pub(crate) struct RotateKeyArgs {
     /// Only check that the key can be rotated.
     #[arg(long)]
     dry_run: bool,
+    /// Print one JSON object.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -141,6 +147,9 @@ pub(crate) struct RotateKeyArgs {
 /// Arguments of `corelog cluster unthrottle`.
 #[derive(Debug, Args)]
 pub(crate) struct UnthrottleArgs {
+    /// Print one JSON object.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -151,6 +160,9 @@ pub(crate) struct AddCoordinatorArgs {
     /// Id of the coordinator and the address at which other nodes reach it.
     #[arg(value_name = "N@HOST:PORT", value_parser = quorum::parse_endpoint)]
     member: quorum::CoordinatorEndpoint,
+    /// Print one JSON object.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -161,6 +173,9 @@ pub(crate) struct RemoveCoordinatorArgs {
     /// Id of the coordinator.
     #[arg(value_name = "N")]
     id: i32,
+    /// Print one JSON object.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -171,6 +186,9 @@ pub(crate) struct FinalizeArgs {
     /// Only show what would be enabled.
     #[arg(long)]
     dry_run: bool,
+    /// Print one JSON object.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -181,6 +199,9 @@ pub(crate) struct ElectArgs {
     /// Leaderless partitions, as TOPIC:NUMBER, for which any live replica may be elected.
     #[arg(long, value_name = "TOPIC:NUMBER", value_parser = parse_topic_partition)]
     unclean: Vec<NamedPartition>,
+    /// Print one JSON object.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -196,7 +217,11 @@ impl ClusterCommand {
     /// Returns the connection flags, or `None` for a subcommand that runs offline.
     fn cluster(&self) -> Option<&ClusterArgs> {
         match self {
-            Self::Certificates(_) | Self::Init(_) | Self::Rotate(_) | Self::Recover(_) => None,
+            Self::Certificates(_)
+            | Self::Init(_)
+            | Self::AddHost(_)
+            | Self::Rotate(_)
+            | Self::Recover(_) => None,
             Self::Backup(args) => Some(&args.cluster),
             Self::RotateKey(args) => Some(&args.cluster),
             Self::Describe(args) => Some(&args.cluster),
@@ -221,6 +246,7 @@ pub(crate) fn run(command: ClusterCommand, out: &mut dyn Write) -> Result<(), Cl
             return members::generate_certificates(args, out);
         }
         (ClusterCommand::Init(args), _) => return init::init(args, out),
+        (ClusterCommand::AddHost(args), _) => return init::add_host(args, out),
         (ClusterCommand::Rotate(args), _) => return init::rotate(args, out),
         (ClusterCommand::Backup(args), _) => return backup::run(args, out),
         (ClusterCommand::Recover(args), _) => return recover::run(args, out),
@@ -229,6 +255,7 @@ pub(crate) fn run(command: ClusterCommand, out: &mut dyn Write) -> Result<(), Cl
     with_cluster(config, async |cluster: Cluster| match command {
         ClusterCommand::Certificates(_)
         | ClusterCommand::Init(_)
+        | ClusterCommand::AddHost(_)
         | ClusterCommand::Rotate(_)
         | ClusterCommand::Backup(_)
         | ClusterCommand::Recover(_) => unreachable!("these commands have returned above"),
@@ -238,28 +265,37 @@ pub(crate) fn run(command: ClusterCommand, out: &mut dyn Write) -> Result<(), Cl
         ClusterCommand::Decommission(args) => decommission::run(&cluster, &args, out).await,
         ClusterCommand::Plan(args) => reassign::plan(&cluster, &args, out).await,
         ClusterCommand::Reassign(args) => reassign::run(&cluster, &args, out).await,
-        ClusterCommand::Unthrottle(_) => unthrottle(&cluster, out).await,
-        ClusterCommand::RotateKey(RotateKeyArgs { dry_run, .. }) => {
+        ClusterCommand::Unthrottle(args) => unthrottle(&cluster, args.json, out).await,
+        ClusterCommand::RotateKey(RotateKeyArgs { dry_run, json, .. }) => {
             Admin::new(&cluster).rotate_cluster_key(dry_run).await?;
             let done = "rotated the cluster key; earlier backups contain the old key\n\
                         a broker that cannot reach the controller accepts the old key until it \
                         can; 'corelog cluster health' shows such a broker as down";
             let allowed = "the cluster has a key, and you may rotate it";
-            print_line(out, if dry_run { allowed } else { done })
+            print_result(
+                out,
+                json,
+                &json!({ "rotated": !dry_run }),
+                if dry_run { allowed } else { done },
+            )
         }
         ClusterCommand::Elect(args) => elect(&cluster, &args, out).await,
         ClusterCommand::Finalize(args) => {
-            formats::finalize(&Admin::new(&cluster), args.dry_run, out).await
+            formats::finalize(&Admin::new(&cluster), &args, out).await
         }
-        ClusterCommand::AddCoordinator(args) => quorum::add(&cluster, &args.member, out).await,
-        ClusterCommand::RemoveCoordinator(args) => quorum::remove(&cluster, args.id, out).await,
+        ClusterCommand::AddCoordinator(args) => {
+            quorum::add(&cluster, &args.member, args.json, out).await
+        }
+        ClusterCommand::RemoveCoordinator(args) => {
+            quorum::remove(&cluster, args.id, args.json, out).await
+        }
     })
 }
 
-async fn unthrottle(cluster: &Cluster, out: &mut dyn Write) -> Result<(), CliError> {
+async fn unthrottle(cluster: &Cluster, is_json: bool, out: &mut dyn Write) -> Result<(), CliError> {
     let admin = Admin::new(cluster);
     ThrottleScope::everything(&admin).await?.remove(&admin).await?;
-    print_line(out, "replication throttles removed")
+    print_result(out, is_json, &json!({ "throttled": false }), "replication throttles removed")
 }
 
 async fn elect(cluster: &Cluster, args: &ElectArgs, out: &mut dyn Write) -> Result<(), CliError> {
@@ -269,5 +305,10 @@ async fn elect(cluster: &Cluster, args: &ElectArgs, out: &mut dyn Write) -> Resu
     } else {
         admin.elect_unclean(&args.unclean).await?
     };
-    print_line(out, &format!("{elected} partitions have a new leader"))
+    print_result(
+        out,
+        args.json,
+        &json!({ "elected": elected }),
+        &format!("{elected} partitions have a new leader"),
+    )
 }

@@ -13,6 +13,7 @@ use clap::{Args, ValueEnum};
 use client::{
     Admin, Cluster, Consumer, ConsumerConfig, Fetched, Isolation, OffsetQuery, OutOfRange, Seek,
 };
+use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use self::decode::{DecodeArgs, Decoder};
 use crate::support::args::ClusterArgs;
@@ -20,6 +21,7 @@ use crate::support::connect::{cluster_config, with_cluster, with_cluster_until_s
 use crate::support::error::CliError;
 use crate::support::instant::Moment;
 use crate::support::output::{Format, separator, write, write_decoded};
+use crate::support::print::note;
 use crate::support::progress::Progress;
 use crate::support::size::{Size, duration};
 use crate::support::start::Start;
@@ -42,7 +44,7 @@ Examples:
   corelog consume orders --exit                   all current records, then exit
   corelog consume orders --offset latest          only new records
   corelog consume orders --offset -10 --exit      the last 10 of each partition
-  corelog consume orders --since 15m --format json
+  corelog consume orders payments --since 2h --until 1h --json
   corelog consume orders --partition 3 --offset 1200 --count 5
   corelog consume orders --format '%p/%o %k: %v\\n'
   corelog consume files --partition 0 --format raw --exit > video.mp4
@@ -54,6 +56,7 @@ Schemas:
   cannot be decoded is printed unchanged, with a warning.
 
   corelog consume orders --decode --exit | jq .price
+  corelog consume counts -k = --key-format int64 --value-format count.proto
 
 Groups:
   The members of a consumer group divide a topic's partitions, whichever client they use, and resume from
@@ -77,8 +80,9 @@ Queues:
                                                   send one job to the dead-letter queue
   corelog group describe workers                  show lag and in-flight records")]
 pub(crate) struct ConsumeArgs {
-    /// Topic to consume.
-    topic: String,
+    /// Topics to consume.
+    #[arg(required = true, value_name = "TOPIC")]
+    topics: Vec<String>,
     /// Consume as a member of this consumer group, resuming from its committed offsets; see below.
     #[arg(long, short, value_name = "NAME", conflicts_with = "partition")]
     group: Option<String>,
@@ -101,6 +105,12 @@ pub(crate) struct ConsumeArgs {
     /// an age (15m).
     #[arg(long, value_name = "TIME", conflicts_with = "offset")]
     since: Option<Moment>,
+    /// Like --exit, but stop each partition before its first record at or after this time.
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["group", "share"])]
+    until: Option<Moment>,
+    /// Like --exit, but stop each partition before this offset.
+    #[arg(long, value_name = "OFFSET", conflicts_with_all = ["group", "share"], value_parser = clap::value_parser!(i64).range(0..))]
+    until_offset: Option<i64>,
     /// Stop after this many records.
     #[arg(long, short = 'n', value_name = "COUNT")]
     count: Option<u64>,
@@ -111,8 +121,17 @@ pub(crate) struct ConsumeArgs {
     #[arg(long, value_name = "TIME", value_parser = duration)]
     idle_timeout: Option<Duration>,
     /// Output format; see below.
-    #[arg(long, short, value_name = "FORMAT", default_value = "value")]
+    #[arg(
+        long,
+        short,
+        value_name = "FORMAT",
+        default_value = "value",
+        default_value_if("json", "true", "json")
+    )]
     format: Format,
+    /// The same as --format json.
+    #[arg(long, conflicts_with = "format")]
+    json: bool,
     /// Write the key and this separator before each value; \\t and \\n stand for tab and newline.
     #[arg(long, short, value_name = "TEXT", value_parser = separator)]
     key_separator: Option<String>,
@@ -168,6 +187,27 @@ impl ConsumeArgs {
         }
     }
 
+    fn has_end(&self) -> bool {
+        self.exit || self.until.is_some() || self.until_offset.is_some()
+    }
+
+    fn topic_names(&self) -> Vec<&str> {
+        std::collections::BTreeSet::from_iter(self.topics.iter().map(String::as_str))
+            .into_iter()
+            .collect()
+    }
+
+    /// Says once that the output can have records which the console does not show.
+    fn note_transactions(&self, fetched: &Fetched) {
+        static NOTED: std::sync::Once = std::sync::Once::new();
+        if !self.quiet
+            && self.isolation_level == IsolationArg::ReadUncommitted
+            && fetched.is_transactional()
+        {
+            NOTED.call_once(|| note!("corelog: records of aborted and open transactions are included; --isolation-level read_committed omits them"));
+        }
+    }
+
     fn offset(&self) -> Start {
         self.offset.unwrap_or(Start::Earliest)
     }
@@ -201,8 +241,8 @@ struct Run<'a> {
     args: &'a ConsumeArgs,
     consumer: Consumer,
     decoder: Option<Decoder>,
-    /// With `--exit`: the end offset of each partition when the command started.
-    ends: BTreeMap<i32, i64>,
+    /// With `--exit` or `--until`: the offset at which each partition stops.
+    ends: BTreeMap<client::NamedPartition, i64>,
     out: BufWriter<std::io::StdoutLock<'static>>,
     records: u64,
     bytes: u64,
@@ -213,29 +253,29 @@ struct Run<'a> {
 impl<'a> Run<'a> {
     #[expect(clippy::disallowed_methods, reason = "reported throughput uses real time")]
     async fn start(args: &'a ConsumeArgs, cluster: &Cluster) -> Result<Self, CliError> {
-        let view = cluster.topic(&args.topic).await?;
-        let partitions: Vec<i32> = if args.partition.is_empty() {
-            view.partitions.iter().map(|partition| partition.index).collect()
-        } else {
-            args.partition.clone()
-        };
+        let mut partitions = Vec::new();
+        for topic in args.topic_names() {
+            let view = cluster.topic(topic).await?;
+            let all =
+                view.partitions.iter().map(|it| it.index).filter(|_| args.partition.is_empty());
+            partitions.extend(all.chain(args.partition.iter().copied()).map(|it| (topic, it)));
+        }
         let config = ConsumerConfig { out_of_range: OutOfRange::Fail, ..args.consumer_config() };
         let consumer = Consumer::new(cluster, config);
         let admin = Admin::new(cluster);
         let mut ends = BTreeMap::new();
-        let mut seeks = Vec::new();
         let now_ms = cluster.world().wall_ms();
-        for partition in partitions {
+        let ranges = stream::iter(partitions).map(async |(topic, partition)| {
             let offset = async |query| -> Result<i64, CliError> {
-                Ok(admin.list_offset(&args.topic, partition, query).await?.offset.unwrap_or(0))
+                Ok(admin.list_offset(topic, partition, query).await?.offset.unwrap_or(0))
             };
-            let wants_end = args.exit || matches!(args.offset(), Start::Last(_));
+            let wants_end = args.has_end() || matches!(args.offset(), Start::Last(_));
             let end = if wants_end { offset(args.end()).await? } else { 0 };
             let seek = match (args.since, args.offset()) {
                 (Some(moment), _) => Seek::Timestamp(moment.at(now_ms)),
                 (None, Start::Earliest) => Seek::Earliest,
                 // Use the end offset already fetched, so that the start and stop positions agree.
-                (None, Start::Latest) if args.exit => Seek::Offset(end),
+                (None, Start::Latest) if args.has_end() => Seek::Offset(end),
                 (None, Start::Latest) => Seek::Latest,
                 (None, Start::Offset(offset)) => Seek::Offset(offset),
                 (None, Start::Last(count)) => {
@@ -243,14 +283,22 @@ impl<'a> Run<'a> {
                     Seek::Offset(end.saturating_sub(count).max(start))
                 }
             };
-            seeks.push((partition, seek));
-            if args.exit {
-                ends.insert(partition, end);
-            }
-        }
+            let at_time = match args.until {
+                Some(moment) => {
+                    admin
+                        .list_offset(topic, partition, OffsetQuery::Timestamp(moment.at(now_ms)))
+                        .await?
+                        .offset
+                }
+                None => None,
+            };
+            let end = [at_time, args.until_offset].into_iter().flatten().fold(end, i64::min);
+            Ok::<_, CliError>((topic, partition, seek, end))
+        });
         // Assign the partitions together, so that the first fetch covers all of them.
-        for (partition, seek) in seeks {
-            consumer.assign(&args.topic, partition, seek).await?;
+        for (topic, partition, seek, end) in ranges.buffered(32).try_collect::<Vec<_>>().await? {
+            ends.extend(args.has_end().then(|| ((topic.to_owned(), partition), end)));
+            consumer.assign(topic, partition, seek).await?;
         }
         Ok(Self {
             args,
@@ -290,7 +338,8 @@ impl<'a> Run<'a> {
     }
 
     async fn write(&mut self, fetched: &Fetched) -> Result<(), CliError> {
-        let end = self.ends.get(&fetched.partition()).copied();
+        self.args.note_transactions(fetched);
+        let end = self.ends.get(&(fetched.topic().to_owned(), fetched.partition())).copied();
         for record in fetched.records() {
             let is_beyond = end.is_some_and(|end| record.offset >= end);
             if is_beyond || self.args.count.is_some_and(|count| self.records >= count) {
@@ -323,13 +372,16 @@ impl<'a> Run<'a> {
         if self.args.count.is_some_and(|count| self.records >= count) {
             return true;
         }
-        if !self.args.exit {
+        if !self.args.has_end() {
             return false;
         }
-        let (consumer, topic) = (&self.consumer, &self.args.topic);
-        let is_read = |partition: &i32, end: &i64| {
-            consumer.position(topic, *partition).is_some_and(|position| position >= *end)
-        };
-        self.ends.iter().all(|(partition, end)| is_read(partition, end))
+        self.ends.retain(|(topic, partition), end| {
+            let is_read = self.consumer.position(topic, *partition) >= Some(*end);
+            if is_read {
+                self.consumer.unassign(topic, *partition);
+            }
+            !is_read
+        });
+        self.ends.is_empty()
     }
 }

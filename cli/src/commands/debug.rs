@@ -12,7 +12,7 @@ use crate::commands::doctor;
 use crate::support::args::ClusterArgs;
 use crate::support::connect::{cluster_config, with_cluster};
 use crate::support::error::CliError;
-use crate::support::print::print_line;
+use crate::support::print::{note, print_result};
 use crate::support::size::human_bytes;
 
 /// Subcommands of `corelog debug`.
@@ -43,6 +43,9 @@ pub(crate) struct BundleArgs {
     /// The data directory of a broker on this machine, for the disk checks of `corelog doctor`.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
+    /// Print one JSON object.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -52,7 +55,7 @@ pub(crate) fn run(command: &DebugCommand, out: &mut dyn Write) -> Result<(), Cli
     let DebugCommand::Bundle(args) = command;
     let (mut bundle, now_ms) =
         with_cluster(cluster_config(&args.cluster)?, async |cluster: Cluster| {
-            eprintln!("Collecting reports and {} s of trace...", args.seconds);
+            note!("Collecting reports and {} s of trace...", args.seconds);
             let duration = Duration::from_secs(args.seconds.into());
             let bundle = service_telemetry::bundle::collect(&cluster, duration).await?;
             Ok((bundle, cluster.world().wall_ms()))
@@ -73,7 +76,13 @@ pub(crate) fn run(command: &DebugCommand, out: &mut dyn Write) -> Result<(), Cli
     });
     let bytes = written.map_err(|error| CliError::File { path: path.clone(), error })?;
     for missing in &bundle.missing {
-        eprintln!("corelog: missing from the bundle: {missing}");
+        note!("corelog: missing from the bundle: {missing}");
     }
-    print_line(out, &format!("Wrote {} ({}).", path.display(), human_bytes(bytes as u64)))
+    let json = serde_json::json!({ "file": path.to_string_lossy(), "bytes": bytes, "missing": bundle.missing });
+    print_result(
+        out,
+        args.json,
+        &json,
+        &format!("Wrote {} ({}).", path.display(), human_bytes(bytes as u64)),
+    )
 }

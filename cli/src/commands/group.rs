@@ -1,5 +1,6 @@
 //! `corelog group`: lists, describes, alters, resets and deletes groups.
 
+mod lag;
 mod share;
 
 use std::io::Write;
@@ -11,30 +12,34 @@ use client::{
 };
 use metadata::config::GROUP_CONFIGS;
 use metadata::suggest::closest;
+use serde_json::json;
 
 use crate::support::args::ClusterArgs;
 use crate::support::configs::{
-    changed_names, changes, key_value, settings_json, settings_text, suggest_setting,
+    changed_names, changes, setting, settings_json, settings_text, suggest_setting,
 };
 use crate::support::connect::{cluster_config, with_cluster};
 use crate::support::error::CliError;
 use crate::support::instant::Moment;
-use crate::support::print::{new_table, print_json, print_line};
+use crate::support::print::{
+    counted, new_table, print_json, print_line, print_result, text_output,
+};
+use crate::support::reports::printable;
 use crate::support::size::human_duration;
 use crate::support::start::Start;
 
 /// Subcommands of `corelog group`, for consumer groups and share groups.
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupCommand {
-    /// List groups.
+    /// List groups with their lag.
     #[command(after_help = "\
 Examples:
   corelog group list
   corelog group list --json | jq -r .group")]
     List(ListArgs),
     /// Show a group's members and, per partition, its offset, its lag, the age of the oldest unread
-    /// record and when that record expires. For a share group, also show in-flight records, lock
-    /// ages and the dead-letter topic.
+    /// record and when that record expires. If the group is behind, show why. For a share group,
+    /// show in-flight records, lock ages and the dead-letter topic.
     #[command(after_help = "\
 Examples:
   corelog group describe billing
@@ -55,13 +60,18 @@ Examples:
   corelog group reset billing --topic orders --to earliest
   corelog group reset billing --topic orders --partition 3 --to 1200
   corelog group reset billing --topic orders --to -100 --dry-run
-  corelog group reset billing --topic orders --since 2h")]
+  corelog group reset billing --all-topics --since 2h")]
     Reset(ResetArgs),
     /// Delete groups and their offsets. The groups must have no active members.
     #[command(after_help = "\
 Examples:
   corelog group delete billing")]
     Delete(DeleteArgs),
+    /// Delete a group's offsets in topics that its members no longer subscribe to.
+    #[command(after_help = "\
+Examples:
+  corelog group delete-offsets billing --topic old-orders")]
+    DeleteOffsets(DeleteOffsetsArgs),
 }
 
 /// Arguments of `corelog group list`.
@@ -83,6 +93,10 @@ pub(crate) struct DescribeArgs {
     /// Show all settings, including defaults.
     #[arg(long)]
     all: bool,
+    /// If the cause of a lag needs a second sample, wait this long for it: 0, or at least 12s
+    /// [default: 12s, or 0 with --json].
+    #[arg(long, value_name = "TIME", value_parser = lag::observation_time)]
+    observe: Option<std::time::Duration>,
     /// Print one line of JSON per group.
     #[arg(long)]
     json: bool,
@@ -97,11 +111,14 @@ pub(crate) struct AlterArgs {
     /// Group id.
     name: String,
     /// Set a group setting, using Kafka's name for it; may be given more than once.
-    #[arg(long = "set", short = 's', value_name = "KEY=VALUE", value_parser = key_value, group = "change")]
+    #[arg(long = "set", short = 's', value_name = "KEY=VALUE", value_parser = setting, group = "change")]
     settings: Vec<(String, String)>,
     /// Reset a setting to its default; may be given more than once.
     #[arg(long, value_name = "KEY", group = "change")]
     reset: Vec<String>,
+    /// Print one JSON object.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -112,9 +129,12 @@ pub(crate) struct AlterArgs {
 pub(crate) struct ResetArgs {
     /// Group id.
     name: String,
-    /// Topic whose offsets are reset.
-    #[arg(long, short, value_name = "NAME")]
-    topic: String,
+    /// Topic whose offsets are reset; may be given more than once.
+    #[arg(long, short, value_name = "NAME", required_unless_present = "all_topics")]
+    topic: Vec<String>,
+    /// Reset every partition in which the group has an offset.
+    #[arg(long, conflicts_with_all = ["topic", "partition", "create"])]
+    all_topics: bool,
     /// Only this partition; may be given more than once [default: all].
     #[arg(long, short, value_name = "NUMBER", value_parser = clap::value_parser!(i32).range(0..))]
     partition: Vec<i32>,
@@ -130,7 +150,7 @@ pub(crate) struct ResetArgs {
     /// Create the group if it does not exist, to choose where its first consumer starts.
     #[arg(long)]
     create: bool,
-    /// Print one JSON object.
+    /// Print one JSON object per topic.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -143,6 +163,24 @@ pub(crate) struct DeleteArgs {
     /// Group ids.
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
+    /// Print one JSON object per line.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// Arguments of `corelog group delete-offsets`.
+#[derive(Debug, Args)]
+pub(crate) struct DeleteOffsetsArgs {
+    /// Group id.
+    name: String,
+    /// Topic whose offsets are deleted; may be given more than once.
+    #[arg(long, short, value_name = "NAME", required = true)]
+    topic: Vec<String>,
+    /// Print one JSON object per line.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -154,6 +192,7 @@ impl GroupCommand {
             Self::Describe(args) => &args.cluster,
             Self::Alter(args) => &args.cluster,
             Self::Reset(args) => &args.cluster,
+            Self::DeleteOffsets(args) => &args.cluster,
             Self::Delete(args) => &args.cluster,
         }
     }
@@ -163,33 +202,13 @@ impl GroupCommand {
 pub(crate) fn run(command: GroupCommand, out: &mut dyn Write) -> Result<(), CliError> {
     let config = cluster_config(command.cluster())?;
     with_cluster(config, async |cluster: Cluster| match command {
-        GroupCommand::List(args) => list(&cluster, &args, out).await,
+        GroupCommand::List(args) => lag::list(&cluster, args.json, out).await,
         GroupCommand::Describe(args) => describe(&cluster, &args, out).await,
         GroupCommand::Alter(args) => alter(&cluster, args, out).await,
         GroupCommand::Reset(args) => reset(&cluster, &args, out).await,
+        GroupCommand::DeleteOffsets(args) => delete_offsets(&cluster, &args, out).await,
         GroupCommand::Delete(args) => delete(&cluster, &args, out).await,
     })
-}
-
-async fn list(cluster: &Cluster, args: &ListArgs, out: &mut dyn Write) -> Result<(), CliError> {
-    let groups = Admin::new(cluster).list_groups().await?;
-    if args.json {
-        for group in &groups {
-            let line = serde_json::json!({
-                "group": group.id,
-                "state": group.state,
-                "protocol_type": group.protocol_type,
-                "type": group.kind,
-            });
-            print_line(out, &line.to_string())?;
-        }
-        return Ok(());
-    }
-    let mut table = new_table(&["GROUP", "STATE", "PROTOCOL TYPE", "TYPE"]);
-    for group in groups {
-        table.add_row([group.id, group.state, group.protocol_type, group.kind]);
-    }
-    print_line(out, &table.trim_fmt())
 }
 
 async fn describe(
@@ -201,19 +220,27 @@ async fn describe(
     for name in &args.names {
         let view = admin.describe_group(name).await?;
         let configs = settings(&admin, name, args.all).await?;
+        let mut progress = Vec::new();
         let (mut json, text) = match view.kind {
             GroupKind::Share => share::describe(cluster, &view, &configs).await?,
             _ => {
-                let progress = admin.group_lag(&view).await?;
                 let now_ms = cluster.world().wall_ms();
+                progress = admin.group_lag(&view).await?;
                 (describe_json(&view, &progress, now_ms), describe_text(&view, &progress, now_ms))
             }
         };
         if args.json {
             json["configs"] = settings_json(&configs);
+            json["causes"] = json!(
+                lag::causes(cluster, &view, &progress, args.observe.unwrap_or_default()).await?
+            );
             print_line(out, &json.to_string())?;
         } else {
             print_line(out, &(text + &settings_text(&configs)))?;
+            let causes =
+                lag::causes(cluster, &view, &progress, args.observe.unwrap_or(client::LAG_WINDOW))
+                    .await?;
+            causes.iter().try_for_each(|it| print_line(out, &lag::cause_text(it)))?;
         }
     }
     Ok(())
@@ -240,11 +267,17 @@ async fn alter(cluster: &Cluster, args: AlterArgs, out: &mut dyn Write) -> Resul
     let changes = changes(args.settings, args.reset);
     let altered = admin.alter_group_configs(&args.name, &changes).await;
     altered.map_err(|error| suggest_setting(error, changed_names(&changes), GROUP_CONFIGS))?;
-    print_line(out, &format!("changed {} settings of group {}", changes.len(), args.name))?;
+    let result = json!({ "group": args.name, "changed": Vec::from_iter(changed_names(&changes)) });
+    print_result(
+        out,
+        args.json,
+        &result,
+        &format!("changed {} settings of group {}", changes.len(), args.name),
+    )?;
     match queue.filter(|topic| !topic.is_empty()) {
         Some(topic) => share::dead_letter_warning(&admin, &topic)
             .await?
-            .map_or(Ok(()), |it| print_line(out, &it)),
+            .map_or(Ok(()), |it| print_line(&mut text_output(args.json, out), &it)),
         None => Ok(()),
     }
 }
@@ -261,7 +294,7 @@ fn expires_in(oldest: &OldestUnread, now_ms: i64) -> String {
 
 fn describe_json(view: &GroupView, progress: &[PartitionLag], now_ms: i64) -> serde_json::Value {
     let partitions = progress.iter().map(|one| {
-        serde_json::json!({
+        json!({
             "topic": one.topic,
             "partition": one.partition,
             "committed": one.committed,
@@ -274,7 +307,7 @@ fn describe_json(view: &GroupView, progress: &[PartitionLag], now_ms: i64) -> se
             "member": one.member,
         })
     });
-    serde_json::json!({
+    json!({
         "group": view.id,
         "state": view.state,
         "protocol_type": view.protocol_type,
@@ -288,7 +321,7 @@ fn describe_json(view: &GroupView, progress: &[PartitionLag], now_ms: i64) -> se
 
 fn members_json(view: &GroupView) -> Vec<serde_json::Value> {
     let members = view.members.iter().map(|member| {
-        serde_json::json!({
+        json!({
             "id": member.id,
             "instance_id": member.instance_id,
             "client_id": member.client_id,
@@ -307,8 +340,8 @@ fn members_text(view: &GroupView) -> String {
     let mut table = new_table(&["MEMBER", "CLIENT", "HOST", "PARTITIONS"]);
     for member in &view.members {
         table.add_row([
-            member.id.clone(),
-            member.client_id.clone(),
+            printable(&member.id),
+            printable(&member.client_id),
             member.host.clone(),
             member.partitions.len().to_string(),
         ]);
@@ -337,7 +370,25 @@ fn describe_text(view: &GroupView, progress: &[PartitionLag], now_ms: i64) -> St
     if deleted > 0 {
         text.push_str(&format!("  {deleted} were deleted unread"));
     }
-    if !progress.is_empty() {
+    let count = |holds: fn(&&PartitionLag) -> bool| progress.iter().filter(holds).count();
+    for (count, what) in [
+        (count(|it| it.end.is_none()), "whose end offset is unknown"),
+        (
+            count(|it| it.committed.is_none() && it.start < it.end),
+            "with records but no committed offset",
+        ),
+        (
+            count(|it| it.end.is_some() && it.committed > it.end),
+            "with a committed offset beyond the end",
+        ),
+    ] {
+        text.extend(
+            (count > 0).then(|| format!("\nthis omits {} {what}", counted(count, "partition"))),
+        );
+    }
+    if progress.is_empty() {
+        text.push_str("\nthe group has committed no offsets");
+    } else {
         let mut table = new_table(&[
             "TOPIC",
             "PARTITION",
@@ -357,7 +408,7 @@ fn describe_text(view: &GroupView, progress: &[PartitionLag], now_ms: i64) -> St
                 number(one.lag()),
                 one.time_lag_ms(now_ms).map_or_else(|| "-".to_owned(), human_duration),
                 expires_in(&one.oldest, now_ms),
-                one.member.clone().unwrap_or_else(|| "-".to_owned()),
+                printable(one.member.as_deref().unwrap_or_default()),
             ]);
         }
         text.push_str(&format!("\n{}", table.trim_fmt()));
@@ -376,8 +427,8 @@ async fn reset(cluster: &Cluster, args: &ResetArgs, out: &mut dyn Write) -> Resu
         (None, Some(Start::Last(count))) => ResetTarget::Last(count),
     };
     let name = &args.name;
-    let plan = admin.plan_offset_reset(name, &args.topic, &args.partition, target).await?;
-    if !plan.group_exists && !args.create {
+    let plans = admin.plan_offset_resets(name, &args.topic, &args.partition, target).await?;
+    if plans.iter().any(|it| !it.group_exists) && !args.create {
         let groups = admin.list_groups().await.unwrap_or_default();
         let hint = match closest(name, groups.iter().map(|it| it.id.as_str())) {
             Some(similar) => format!(" (did you mean '{similar}'?)"),
@@ -388,20 +439,17 @@ async fn reset(cluster: &Cluster, args: &ResetArgs, out: &mut dyn Write) -> Resu
         )));
     }
     if !args.dry_run {
-        admin.apply_offset_reset(&plan).await?;
+        admin.apply_offset_resets(&plans).await?;
     }
     if args.json {
-        return print_json(out, &plan);
+        return plans.iter().try_for_each(|plan| print_json(out, plan));
     }
     let mut table = new_table(&["TOPIC", "PARTITION", "OFFSET", "PREVIOUS"]);
-    for one in &plan.partitions {
+    for (topic, one) in
+        plans.iter().flat_map(|plan| plan.partitions.iter().map(|it| (&plan.topic, it)))
+    {
         let previous = one.current.map_or_else(|| "-".to_owned(), |it| it.to_string());
-        table.add_row([
-            args.topic.clone(),
-            one.partition.to_string(),
-            one.new.to_string(),
-            previous,
-        ]);
+        table.add_row([topic.clone(), one.partition.to_string(), one.new.to_string(), previous]);
     }
     let done = if args.dry_run { "proposed offsets" } else { "new offsets" };
     print_line(out, &format!("{done} of group {name}\n{}", table.trim_fmt()))
@@ -411,7 +459,31 @@ async fn delete(cluster: &Cluster, args: &DeleteArgs, out: &mut dyn Write) -> Re
     let admin = Admin::new(cluster);
     for name in &args.names {
         admin.delete_group(name).await?;
-        print_line(out, &format!("deleted group {name}"))?;
+        print_result(
+            out,
+            args.json,
+            &json!({ "group": name, "deleted": true }),
+            &format!("deleted group {name}"),
+        )?;
+    }
+    Ok(())
+}
+
+async fn delete_offsets(
+    cluster: &Cluster,
+    args: &DeleteOffsetsArgs,
+    out: &mut dyn Write,
+) -> Result<(), CliError> {
+    let name = &args.name;
+    for topic in &args.topic {
+        let count = Admin::new(cluster).delete_group_offsets(name, topic).await?;
+        let text = format!("deleted {} of group {name} in topic {topic}", counted(count, "offset"));
+        print_result(
+            out,
+            args.json,
+            &json!({ "group": name, "topic": topic, "deleted": count }),
+            &text,
+        )?;
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 
 use crate::support::error::CliError;
-use crate::support::print::print_line;
+use crate::support::print::{print_json, print_result};
 use crate::support::serve::socket_addr;
 
 /// Timeout for the whole request.
@@ -31,6 +31,9 @@ pub(crate) struct HealthArgs {
     /// The admin address of a broker or coordinator, which serves metrics and health checks.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9644")]
     admin: String,
+    /// Print one JSON object.
+    #[arg(long)]
+    json: bool,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -52,13 +55,19 @@ pub(crate) fn run(args: &HealthArgs, out: &mut dyn Write) -> Result<(), CliError
     let response = request.timeout_global(Some(TIMEOUT)).build().call().and_then(|mut it| {
         Ok((it.status(), it.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_string()?))
     });
+    let json = |healthy: bool, message: &str| serde_json::json!({ "healthy": healthy, "message": message });
     let problem = match response {
-        Ok((ureq::http::StatusCode::OK, body)) => return print_line(out, body.trim()),
+        Ok((ureq::http::StatusCode::OK, body)) => {
+            return print_result(out, args.json, &json(true, body.trim()), body.trim());
+        }
         Ok((_, body)) => body.trim().to_owned(),
         Err(ureq::Error::Io(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
             error.to_string()
         }
         Err(error) => format!("no HTTP response ({error}); the admin port is 9644 by default"),
     };
+    if args.json {
+        print_json(out, &json(false, &problem))?;
+    }
     Err(CliError::Unhealthy(format!("{}: {problem}", args.admin)))
 }

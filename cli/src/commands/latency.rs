@@ -15,7 +15,7 @@ use crate::support::client_summary::{print_latency, summarize};
 use crate::support::connect::{cluster_config, with_cluster};
 use crate::support::error::CliError;
 use crate::support::latency_summary::{LatencySummary, recorded};
-use crate::support::print::{print_json, print_line};
+use crate::support::print::{note, print_json, print_line};
 use crate::support::reports::from_all;
 use crate::support::size::{duration, human_bytes, human_duration};
 
@@ -136,6 +136,9 @@ struct TraceArgs {
     /// How long to record.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
     seconds: u16,
+    /// Print one JSON object.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -271,17 +274,23 @@ async fn trace(cluster: &Cluster, args: &TraceArgs, out: &mut dyn Write) -> Resu
     // Fail before the capture, but keep an existing file until the capture has succeeded.
     let mut options = std::fs::OpenOptions::new();
     options.create(true).append(true).open(&args.output).map_err(file_error)?;
-    eprintln!("Recording for {} s...", args.seconds);
+    note!("Recording for {} s...", args.seconds);
     let duration = Duration::from_secs(args.seconds.into());
     let trace = service_telemetry::trace::capture(cluster, duration).await?;
     let json = trace.to_chrome_json();
     std::fs::write(&args.output, &json).map_err(file_error)?;
     for gap in trace.gaps() {
-        eprintln!("corelog: {gap}");
+        note!("corelog: {gap}");
     }
     let requests: usize = trace.brokers.iter().map(|it| it.requests.len()).sum();
     let events: usize = trace.brokers.iter().map(|it| it.events.len()).sum();
     let (file, size) = (args.output.display(), human_bytes(json.len() as u64));
+    if args.json {
+        return print_json(
+            out,
+            &serde_json::json!({ "file": file.to_string(), "requests": requests, "events": events }),
+        );
+    }
     print_line(out, &format!("Wrote {requests} requests and {events} events to {file} ({size})."))?;
     print_line(out, "Open the file at https://ui.perfetto.dev")
 }

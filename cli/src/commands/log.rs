@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 
 use crate::support::error::CliError;
+use crate::support::print::{UntilClosed, note};
 use crate::support::size::human_bytes;
 use crate::verify::dump::{Detail, dump};
 use crate::verify::{self, Report};
@@ -66,6 +67,7 @@ pub(crate) fn run(command: &LogCommand) -> Result<ExitCode, CliError> {
     let code = match command {
         LogCommand::Verify(args) => match check(&args.dir) {
             Ok(report) => {
+                let mut out = UntilClosed(std::io::stdout());
                 let written = if args.json {
                     print_report_json(&report, &mut out)
                 } else {
@@ -75,14 +77,16 @@ pub(crate) fn run(command: &LogCommand) -> Result<ExitCode, CliError> {
                 ExitCode::from(if report.findings.is_empty() { 0 } else { FINDINGS })
             }
             Err(error) => {
-                eprintln!("corelog: {error}");
+                note!("corelog: {error}");
                 ExitCode::from(CANNOT_CHECK)
             }
         },
         LogCommand::Dump(args) => {
             let detail = if args.records { Detail::Records } else { Detail::Batches };
-            dump(&args.path, detail, &mut out)
-                .map_err(|error| CliError::File { path: args.path.clone(), error })?;
+            dump(&args.path, detail, &mut out).map_err(|error| match error.kind() {
+                std::io::ErrorKind::BrokenPipe => CliError::Stdout(error),
+                _ => CliError::File { path: args.path.clone(), error },
+            })?;
             ExitCode::SUCCESS
         }
     };

@@ -7,11 +7,14 @@ use std::path::PathBuf;
 use clap::{Args, Command};
 use clap_complete::Shell;
 
+use crate::support::command_line::COMPLETE_VARIABLE;
 use crate::support::error::CliError;
 
 /// Arguments of `corelog completions`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
+The script also completes the names of topics, groups and profiles.
+
 Examples:
   source <(corelog completions bash)
   corelog completions zsh > ~/.zfunc/_corelog
@@ -34,16 +37,14 @@ pub(crate) struct ManArgs {
     dir: Option<PathBuf>,
 }
 
-/// Writes the completion script for `command` to `out`.
-pub(crate) fn completions(
-    args: &CompletionsArgs,
-    mut command: Command,
-    out: &mut dyn Write,
-) -> Result<(), CliError> {
-    // The generator panics if a write fails, so it must not write to a pipe.
-    let mut script = Vec::new();
-    clap_complete::generate(args.shell, &mut command, "corelog", &mut script);
-    out.write_all(&script).map_err(CliError::Stdout)
+/// Writes the completion script to `out`. The script runs `corelog` for each completion.
+pub(crate) fn completions(args: &CompletionsArgs, out: &mut dyn Write) -> Result<(), CliError> {
+    let shells = clap_complete::env::Shells::builtins();
+    let shell = shells.completer(&args.shell.to_string());
+    let shell = shell.ok_or_else(|| CliError::Usage(format!("{} is not supported", args.shell)))?;
+    shell
+        .write_registration(COMPLETE_VARIABLE, "corelog", "corelog", "corelog", out)
+        .map_err(CliError::Stdout)
 }
 
 /// Writes the manual page of `command` to `out`, or all pages to a directory.

@@ -22,6 +22,7 @@ use crate::support::connect::{cluster_config, with_cluster, with_cluster_until_s
 use crate::support::error::CliError;
 use crate::support::input::{Framing, InputFormat, ParsedRecord, Splitter, parse_json, split_key};
 use crate::support::output::separator;
+use crate::support::print::{UntilClosed, note, print_json};
 use crate::support::progress::Progress;
 use crate::support::size::{Size, duration};
 
@@ -114,6 +115,9 @@ pub(crate) struct ProduceArgs {
     /// Do not print progress or a summary.
     #[arg(long, short)]
     quiet: bool,
+    /// Print the summary to standard output, as one JSON object.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
     #[command(flatten)]
@@ -185,7 +189,6 @@ pub(crate) fn run(args: &ProduceArgs) -> Result<(), CliError> {
     with_cluster(config, async |cluster: Cluster| write(args.clone(), encoder, cluster).await)
 }
 
-#[expect(clippy::print_stderr, reason = "the process ends here")]
 async fn write(args: ProduceArgs, encoder: Arc<Encoder>, cluster: Cluster) -> Result<(), CliError> {
     let producer = Producer::new(&cluster, args.producer_config())?;
     let mut run = Run::new(&args, &encoder, &cluster, &producer);
@@ -194,7 +197,7 @@ async fn write(args: ProduceArgs, encoder: Arc<Encoder>, cluster: Cluster) -> Re
         if let Err(CliError::Aborted { error, .. }) = &written
             && matches!(**error, CliError::Interrupted)
         {
-            written.unwrap_or_else(|error| eprintln!("corelog: {error}"));
+            written.unwrap_or_else(|error| note!("corelog: {error}"));
             // The thread that reads standard input may be blocked and would prevent a normal exit.
             std::process::exit(1);
         }
@@ -208,6 +211,12 @@ async fn write(args: ProduceArgs, encoder: Arc<Encoder>, cluster: Cluster) -> Re
         read?;
     }
     run.report();
+    if args.json {
+        print_json(
+            &mut UntilClosed(std::io::stdout()),
+            &serde_json::json!({ "records": run.delivered, "bytes": run.bytes }),
+        )?;
+    }
     drop(run);
     producer.close().await?;
     Ok(())

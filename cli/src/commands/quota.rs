@@ -38,13 +38,15 @@ Examples:
   corelog quota set 'user:*' request_percentage=50      each user without a quota of its own
   corelog quota set user:alice,client-id:backfill consumer_byte_rate=5MiB
   corelog quota set ip:10.0.0.7 connection_creation_rate=20")]
+    #[command(visible_alias = "alter")]
     Set(SetArgs),
-    /// Remove quotas.
+    /// Delete quotas.
     #[command(after_help = "\
 Examples:
-  corelog quota remove user:alice producer_byte_rate
-  corelog quota remove user:alice                       all quotas of this user")]
-    Remove(RemoveArgs),
+  corelog quota delete user:alice producer_byte_rate
+  corelog quota delete user:alice                       all quotas of this user")]
+    #[command(visible_alias = "remove")]
+    Delete(DeleteArgs),
 }
 
 /// Flags of all subcommands of `corelog quota`.
@@ -70,9 +72,9 @@ pub(crate) struct SetArgs {
     common: CommonArgs,
 }
 
-/// Arguments of `corelog quota remove`.
+/// Arguments of `corelog quota delete`.
 #[derive(Debug, Args)]
-pub(crate) struct RemoveArgs {
+pub(crate) struct DeleteArgs {
     /// user:NAME, client-id:ID, both with a comma between them, or ip:ADDRESS; '*' is the default.
     #[arg(value_name = "CLIENTS", value_parser = parse_entity)]
     entity: QuotaEntity,
@@ -137,7 +139,7 @@ fn entity_json(entity: &QuotaEntity) -> serde_json::Value {
 pub(crate) fn run(command: &QuotaCommand, out: &mut dyn Write) -> Result<(), CliError> {
     let (QuotaCommand::List(common)
     | QuotaCommand::Set(SetArgs { common, .. })
-    | QuotaCommand::Remove(RemoveArgs { common, .. })) = command;
+    | QuotaCommand::Delete(DeleteArgs { common, .. })) = command;
     with_cluster(cluster_config(&common.cluster)?, async |cluster: Cluster| {
         let admin = Admin::new(&cluster);
         let (entity, verb, changes): (_, _, Vec<(String, Option<f64>)>) = match command {
@@ -146,7 +148,7 @@ pub(crate) fn run(command: &QuotaCommand, out: &mut dyn Write) -> Result<(), Cli
                 let set = args.quotas.iter().map(|(key, it)| (key.name().to_owned(), Some(*it)));
                 (&args.entity, "set", set.collect())
             }
-            QuotaCommand::Remove(args) => (&args.entity, "removed", removals(&admin, args).await?),
+            QuotaCommand::Delete(args) => (&args.entity, "removed", removals(&admin, args).await?),
         };
         admin.alter_quotas(entity, &changes).await?;
         if common.json {
@@ -162,7 +164,7 @@ pub(crate) fn run(command: &QuotaCommand, out: &mut dyn Write) -> Result<(), Cli
 /// Returns the changes that remove the selected quotas. Fails if none of them is set.
 async fn removals(
     admin: &Admin,
-    args: &RemoveArgs,
+    args: &DeleteArgs,
 ) -> Result<Vec<(String, Option<f64>)>, CliError> {
     let found = admin.list_quotas().await?.into_iter().filter(|it| it.entity == args.entity);
     let is_selected =

@@ -1,22 +1,16 @@
 //! `corelog registry`: the schema registry as its own process.
 
-use std::io::Write;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use broker::config::FileConfig;
 use clap::Args;
-use runtime::{IoBackend, ShardsConfig, run_shards};
-use service_http::Server;
+use runtime::IoBackend;
 
 use crate::support::error::CliError;
 use crate::support::logs::LogArgs;
 use crate::support::registry::{DEFAULT_ADDRESS, RegistrySettings};
 use crate::support::serve::{parse_io, read_file, socket_addr, usage};
-use crate::support::services::HttpListener;
-
-const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+use crate::support::services::standalone;
 
 /// Arguments of `corelog registry`.
 #[derive(Debug, Args)]
@@ -65,34 +59,5 @@ pub(crate) fn run(args: &RegistryArgs) -> Result<(), CliError> {
     let (address, authorization) = (Some(address), Some(authorization));
     let settings = RegistrySettings { file: settings, address, authorization };
     let listener = settings.bind(folder, io)?;
-    // The new threads inherit the mask, which leaves the signals to `run_shards`.
-    runtime::block_stop_signals().map_err(CliError::Runtime)?;
-    let server = settings.start(folder, io, None)?;
-    listener.log_address();
-    let HttpListener { socket, url, .. } = listener;
-    let thread = std::thread::Builder::new().name("accept".to_owned());
-    thread.spawn(move || accept(&socket, &server)).map_err(CliError::Runtime)?;
-
-    let config = ShardsConfig { name: "signals".to_owned(), io, ..ShardsConfig::default() };
-    let stopped = run_shards(&config, move |context| {
-        crate::support::notify::ready();
-        if writeln!(std::io::stdout(), "ready: registry {url}").is_err() {
-            tracing::warn!("cannot write to standard output; continuing to serve");
-        }
-        async move { context.world.stopping().await }
-    });
-    stopped.map(drop).map_err(CliError::Runtime)
-}
-
-#[expect(clippy::disallowed_methods, reason = "this thread is no shard")]
-fn accept(socket: &TcpListener, server: &Server) {
-    for stream in socket.incoming() {
-        match stream {
-            Ok(stream) => server.serve(stream),
-            Err(error) => {
-                tracing::warn!(%error, "failed to accept an HTTP connection");
-                std::thread::sleep(ACCEPT_BACKOFF);
-            }
-        }
-    }
+    standalone::serve("registry", listener, io, || settings.start(folder, io, None))
 }

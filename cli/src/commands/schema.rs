@@ -63,6 +63,7 @@ Examples:
   corelog schema get orders-value > order.avsc
   corelog schema get orders-value 2 --json     with its id, type and references
   corelog schema get --id 17")]
+    #[command(visible_alias = "describe")]
     Get {
         /// Subject of the schema.
         #[arg(required_unless_present = "id")]
@@ -87,6 +88,7 @@ Examples:
   corelog schema register shop/money.proto shop/money.proto
   corelog schema register orders-value order.proto
   corelog schema register orders-value order.avsc --reference shop.Money=money:2")]
+    #[command(visible_alias = "create")]
     Register {
         /// Subject, such as TOPIC-value.
         subject: String,
@@ -139,6 +141,34 @@ Examples:
         #[command(flatten)]
         common: CommonArgs,
     },
+    /// Show or set the compatibility level of a subject, or the registry's default.
+    #[command(after_help = "\
+Examples:
+  corelog schema compatibility orders-value
+  corelog schema compatibility orders-value --set full_transitive")]
+    Compatibility {
+        /// Subject, such as TOPIC-value [default: all subjects without a level of their own].
+        #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        subject: Option<String>,
+        /// The new level: none, or backward, forward or full, each optionally with _transitive.
+        #[arg(long, value_name = "LEVEL")]
+        set: Option<String>,
+        #[command(flatten)]
+        common: CommonArgs,
+    },
+    /// Print a record with placeholder values for the latest schema of a subject.
+    #[command(after_help = "\
+Examples:
+  corelog schema sample orders-value | jq -c '.id = 7' | corelog produce orders --schema")]
+    Sample {
+        /// Subject, such as TOPIC-value.
+        subject: String,
+        /// The Protobuf message type [default: the first in the schema].
+        #[arg(long, value_name = "NAME")]
+        message: Option<String>,
+        #[command(flatten)]
+        common: CommonArgs,
+    },
     /// Delete a subject or one of its versions.
     #[command(after_help = "\
 After the default soft deletion, consumers can still look the schema up by its id. After --permanent
@@ -167,15 +197,8 @@ struct CommonArgs {
     /// Print one JSON object per line.
     #[arg(long)]
     json: bool,
-    /// The cluster's CA certificates, a PEM file.
-    #[arg(long, value_name = "FILE", env = "CORELOG_CA")]
-    ca: Option<PathBuf>,
-    /// Authenticate as this user of the cluster.
-    #[arg(long, value_name = "NAME", env = "CORELOG_USER", requires = "user_password_file")]
-    user: Option<String>,
-    /// File that contains the user's password.
-    #[arg(long, value_name = "FILE", env = "CORELOG_USER_PASSWORD_FILE")]
-    user_password_file: Option<PathBuf>,
+    #[command(flatten)]
+    cluster: ClusterArgs,
     #[command(flatten)]
     registry: RegistryClientArgs,
 }
@@ -208,6 +231,14 @@ pub(crate) fn run(args: SchemaArgs, out: &mut dyn Write) -> Result<ExitCode, Cli
         SchemaCommand::Diff { subject, sides, format, common } => {
             Run::new(common, out)?.diff(&subject, &sides, &format)?;
         }
+        SchemaCommand::Compatibility { subject, set, common } => {
+            Run::new(common, out)?.compatibility(subject.as_deref(), set)?;
+        }
+        SchemaCommand::Sample { subject, message, common } => {
+            let Run { client, out, .. } = Run::new(common, out)?;
+            let schema = client.parse(&client.version(&subject, Version::Latest)?.definition)?;
+            print_line(out, &schema.sample(message.as_deref()).map_err(RegistryError::from)?)?;
+        }
         SchemaCommand::Delete { subject, number, permanent, common } => {
             Run::new(common, out)?.delete(&subject, number, permanent)?;
         }
@@ -223,13 +254,32 @@ struct Run<'a> {
 
 impl<'a> Run<'a> {
     fn new(args: CommonArgs, out: &'a mut dyn Write) -> Result<Self, CliError> {
-        let CommonArgs { json, ca, user, user_password_file, registry } = args;
-        let cluster = ClusterArgs { ca, user, user_password_file, ..ClusterArgs::default() };
+        let CommonArgs { json, cluster, registry } = args;
         Ok(Self { client: RegistryClient::new(&registry, &cluster)?, json, out })
     }
 
     fn print(&mut self, json: &Value, text: &str) -> Result<(), CliError> {
         if self.json { print_line(self.out, &json.to_string()) } else { print_line(self.out, text) }
+    }
+
+    fn compatibility(
+        &mut self,
+        subject: Option<&str>,
+        set: Option<String>,
+    ) -> Result<(), CliError> {
+        let path = subject.map_or("/config".to_owned(), |it| format!("/config/{}", escape(it)));
+        let (config, key): (Value, _) = match set {
+            Some(level) => (
+                self.client.put(&path, &json!({ "compatibility": level.to_uppercase() }))?,
+                "compatibility",
+            ),
+            None => {
+                (self.client.get(&format!("{path}?defaultToGlobal=true"))?, "compatibilityLevel")
+            }
+        };
+        let level =
+            config[key].as_str().ok_or_else(|| RegistryError::Response(format!("no {key}")))?;
+        self.print(&json!({ "subject": subject, "compatibility": level }), level)
     }
 
     fn list_subjects(&mut self, deleted: bool) -> Result<(), CliError> {
@@ -315,12 +365,8 @@ impl<'a> Run<'a> {
         let mut lines = vec![format!("{result} with {subject}")];
         lines.extend(messages.iter().map(|message| format!("  {message}")));
         let json = json!({ "subject": subject, "compatible": is_compatible, "messages": messages });
-        match self.print(&json, &lines.join("\n")) {
-            // A closed pipe must not turn an incompatible schema into a success.
-            Err(error) if !error.is_broken_pipe() => Err(error),
-            _ if is_compatible => Ok(ExitCode::SUCCESS),
-            _ => Ok(INCOMPATIBLE.into()),
-        }
+        self.print(&json, &lines.join("\n"))?;
+        Ok(if is_compatible { ExitCode::SUCCESS } else { INCOMPATIBLE.into() })
     }
 
     fn diff(&mut self, subject: &str, sides: &[String], format: &FileArgs) -> Result<(), CliError> {

@@ -3,6 +3,7 @@
 mod confirm;
 mod deleted;
 mod list;
+mod records;
 
 use std::io::Write;
 
@@ -11,14 +12,18 @@ use client::{
     Admin, ClientError, Cluster, ConfigEntry, ConfigSource, ErrorCode, NewTopic, ReassignmentGoal,
 };
 use metadata::config::TOPIC_CONFIGS;
+use serde_json::json;
 
 use crate::support::args::ClusterArgs;
 use crate::support::configs::{
-    changed_names, changes, key_value, settings_json, settings_text, suggest_setting,
+    changed_names, changes, confirm_deletions, may_delete, setting, settings_json, settings_text,
+    suggest_setting,
 };
 use crate::support::connect::{cluster_config, with_cluster};
 use crate::support::error::CliError;
-use crate::support::print::{counted, new_table, print_json, print_line, text_output};
+use crate::support::print::{
+    counted, new_table, print_json, print_line, print_result, text_output,
+};
 use crate::support::reassignment::{Reassignment, moves_json};
 use crate::support::size::Size;
 
@@ -31,7 +36,7 @@ pub(crate) enum TopicCommand {
     #[command(after_help = "\
 Examples:
   corelog topic create orders
-  corelog topic create orders --partitions 16 --set retention.ms=86400000
+  corelog topic create orders --partitions 16 --set retention.ms=1d
   corelog topic create orders --if-not-exists")]
     Create(CreateArgs),
     /// List topics.
@@ -49,7 +54,7 @@ Examples:
     /// Change a topic's settings or replication factor, or add partitions.
     #[command(after_help = "\
 Examples:
-  corelog topic alter orders --set retention.ms=3600000
+  corelog topic alter orders --set retention.ms=1h --set retention.bytes=10GiB
   corelog topic alter orders --reset retention.ms
   corelog topic alter orders --partitions 32
   corelog topic alter orders --replication-factor 3")]
@@ -75,6 +80,24 @@ Examples:
 Examples:
   corelog topic purge orders")]
     Purge(deleted::DeletedTopicArgs),
+    /// Delete the oldest records of a topic. On a terminal, asks for confirmation.
+    #[command(after_help = "\
+Examples:
+  corelog topic delete-records orders --before 7d --dry-run
+  corelog topic delete-records orders --partition 3 --before-offset 1200
+  corelog topic delete-records orders --all")]
+    DeleteRecords(records::DeleteRecordsArgs),
+    /// Write the records of a dead-letter queue to their original topics again.
+    #[command(after_help = "\
+Every group of the original topic gets the records again. The dead letters stay in their queue, so a
+second run repeats them. A dead letter is skipped unless its original still exists and has the same
+contents; the exit code is then 1.
+
+Examples:
+  corelog topic redrive dlq.jobs --to jobs --all --dry-run
+  corelog topic redrive dlq.jobs --to jobs --since 2h
+  corelog topic redrive dlq.jobs --to jobs --partition 0 --offset 17 --count 1")]
+    Redrive(records::RedriveArgs),
 }
 
 /// Arguments of `corelog topic create`.
@@ -89,7 +112,7 @@ pub(crate) struct CreateArgs {
     #[arg(long, short, value_name = "COUNT", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
     /// Set a topic setting, using Kafka's name for it; may be given more than once.
-    #[arg(long = "set", short = 's', value_name = "KEY=VALUE", value_parser = key_value)]
+    #[arg(long = "set", short = 's', value_name = "KEY=VALUE", value_parser = setting)]
     settings: Vec<(String, String)>,
     /// Succeed if the topic already exists.
     #[arg(long)]
@@ -97,6 +120,9 @@ pub(crate) struct CreateArgs {
     /// The flag that other tools use for settings; always rejected with a hint.
     #[arg(short = 'c', hide = true, value_parser = use_set_instead)]
     misplaced_setting: Option<String>,
+    /// Print one JSON object.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -140,7 +166,7 @@ pub(crate) struct AlterArgs {
     /// Topic name.
     name: String,
     /// Set a topic setting; may be given more than once.
-    #[arg(long = "set", short = 's', value_name = "KEY=VALUE", value_parser = key_value, group = "change")]
+    #[arg(long = "set", short = 's', value_name = "KEY=VALUE", value_parser = setting, group = "change")]
     settings: Vec<(String, String)>,
     /// Reset a setting to its default; may be given more than once.
     #[arg(long, value_name = "KEY", group = "change")]
@@ -154,6 +180,9 @@ pub(crate) struct AlterArgs {
     /// Limit the replication to new replicas to this many bytes per second and broker.
     #[arg(long, value_name = "SIZE", requires = "replication_factor")]
     throttle: Option<Size>,
+    /// Do not ask before a change that deletes records.
+    #[arg(long, short)]
+    yes: bool,
     /// The flag that other tools use for settings; always rejected with a hint.
     #[arg(short = 'c', hide = true, value_parser = use_set_instead)]
     misplaced_setting: Option<String>,
@@ -196,6 +225,8 @@ impl TopicCommand {
             Self::Alter(args) => &args.cluster,
             Self::Delete(args) => &args.cluster,
             Self::Restore(args) => &args.topic.cluster,
+            Self::DeleteRecords(args) => &args.common.cluster,
+            Self::Redrive(args) => &args.common.cluster,
             Self::Purge(args) => &args.cluster,
         }
     }
@@ -212,6 +243,8 @@ pub(crate) fn run(command: TopicCommand, out: &mut dyn Write) -> Result<(), CliE
         TopicCommand::Alter(args) => alter(&cluster, args, out).await,
         TopicCommand::Delete(args) => delete(&cluster, &args, out).await,
         TopicCommand::Restore(args) => deleted::restore(&cluster, &args, out).await,
+        TopicCommand::DeleteRecords(args) => records::delete(&cluster, &args, out).await,
+        TopicCommand::Redrive(args) => records::redrive(&cluster, &args, out).await,
         TopicCommand::Purge(args) => deleted::purge(&cluster, &args, out).await,
     })
 }
@@ -224,12 +257,20 @@ async fn create(cluster: &Cluster, args: CreateArgs, out: &mut dyn Write) -> Res
         configs: args.settings,
         validate_only: false,
     };
+    let result = |created: bool| json!({ "name": topic.name, "created": created });
     match Admin::new(cluster).create_topic(&topic).await {
-        Ok(()) => print_line(out, &format!("created topic {}", topic.name)),
+        Ok(()) => {
+            print_result(out, args.json, &result(true), &format!("created topic {}", topic.name))
+        }
         Err(ClientError::Rejected { code: ErrorCode::TopicAlreadyExists, .. })
             if args.if_not_exists =>
         {
-            print_line(out, &format!("topic {} already exists", topic.name))
+            print_result(
+                out,
+                args.json,
+                &result(false),
+                &format!("topic {} already exists", topic.name),
+            )
         }
         Err(error @ ClientError::Rejected { code: ErrorCode::InvalidReplicationFactor, .. }) => {
             Err(too_few_brokers(cluster, topic.replication_factor).await.unwrap_or(error.into()))
@@ -273,17 +314,21 @@ async fn describe(
     let admin = Admin::new(cluster);
     for name in &args.names {
         let view = admin.describe_topic(name).await?;
-        let mut ends = Vec::new();
-        for partition in &view.partitions {
-            ends.push(admin.offset_range(name, partition.index).await);
-        }
+        let find = |query| admin.topic_offsets(&view, query);
+        let both = futures_util::future::join_all(
+            [client::OffsetQuery::Earliest, client::OffsetQuery::Latest].map(find),
+        )
+        .await;
+        let ends = Vec::from_iter(
+            view.partitions.iter().map(|it| [0, 1].map(|at| *both[at].get(&it.index)?).into()),
+        );
         let mut configs = admin.describe_configs(name).await?;
         let tiers = tiers::of(&admin, name, &configs).await;
         configs.retain(|config| args.all || config.source == ConfigSource::Topic);
         if args.json {
             let mut json = describe_json(&view, &ends, &configs);
             if !tiers.is_empty() {
-                json["tiers"] = serde_json::json!(tiers);
+                json["tiers"] = json!(tiers);
             }
             print_line(out, &json.to_string())?;
         } else {
@@ -305,7 +350,7 @@ fn describe_json(
         .iter()
         .zip(ends)
         .map(|(partition, (start, end))| {
-            serde_json::json!({
+            json!({
                 "partition": partition.index,
                 "leader": partition.leader,
                 "leader_epoch": partition.leader_epoch,
@@ -316,7 +361,7 @@ fn describe_json(
             })
         })
         .collect();
-    serde_json::json!({
+    json!({
         "name": view.name(),
         "id": view.id().to_string(),
         "internal": view.is_internal,
@@ -354,6 +399,9 @@ async fn alter(cluster: &Cluster, args: AlterArgs, out: &mut dyn Write) -> Resul
     let (admin, name) = (Admin::new(cluster), &args.name);
     let mut text = text_output(args.json, out);
     let changes = changes(args.settings, args.reset);
+    if !args.yes && may_delete(&changes) {
+        confirm_deletions(&admin, std::slice::from_ref(name), &changes, None).await?;
+    }
     if !changes.is_empty() {
         let altered = admin.alter_configs(name, &changes).await;
         altered.map_err(|error| suggest_setting(error, changed_names(&changes), TOPIC_CONFIGS))?;
@@ -378,7 +426,7 @@ async fn alter(cluster: &Cluster, args: AlterArgs, out: &mut dyn Write) -> Resul
     }
     drop(text);
     if args.json {
-        let line = serde_json::json!({
+        let line = json!({
             "name": name, "changed": changed_names(&changes).collect::<Vec<_>>(),
             "partitions": args.partitions, "replication_factor": args.replication_factor,
             "moves": moves_json(&moves),
@@ -402,7 +450,7 @@ async fn delete(cluster: &Cluster, args: &DeleteArgs, out: &mut dyn Write) -> Re
         if args.json {
             let until = outcome.as_ref().and_then(deleted::Deletion::restorable_until_ms);
             let deleted = outcome.is_some();
-            let line = serde_json::json!({ "name": name, "deleted": deleted, "restorable_until_ms": until });
+            let line = json!({ "name": name, "deleted": deleted, "restorable_until_ms": until });
             print_json(out, &line)?;
         } else if let Some(outcome) = outcome {
             print_line(out, &outcome.describe(name))?;

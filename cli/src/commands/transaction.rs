@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use client::{Admin, Cluster, TransactionView};
+use serde_json::json;
 
 use crate::support::args::ClusterArgs;
 use crate::support::connect::{cluster_config, with_cluster};
 use crate::support::error::CliError;
-use crate::support::print::{new_table, print_line};
+use crate::support::print::{new_table, print_line, print_result};
 use crate::support::size::{duration, human_duration};
 
 /// Subcommands of `corelog transaction`.
@@ -80,6 +81,9 @@ pub(crate) struct AbortArgs {
     /// The transactional ids.
     #[arg(required = true, value_name = "ID")]
     ids: Vec<String>,
+    /// Print one JSON object per line.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -96,6 +100,9 @@ pub(crate) struct HangingArgs {
     /// Abort each hanging transaction in its partition.
     #[arg(long)]
     abort: bool,
+    /// Print one JSON object per line.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -129,7 +136,7 @@ async fn list(cluster: &Cluster, args: &ListArgs, out: &mut dyn Write) -> Result
     }
     if args.json {
         for one in &all {
-            let line = serde_json::json!({
+            let line = json!({
                 "id": one.id, "state": one.state, "producer_id": one.producer_id,
             });
             print_line(out, &line.to_string())?;
@@ -165,8 +172,8 @@ fn describe_json(view: &TransactionView, open_ms: Option<i64>) -> serde_json::Va
     let partitions = view
         .partitions
         .iter()
-        .map(|(topic, partition)| serde_json::json!({ "topic": topic, "partition": partition }));
-    serde_json::json!({
+        .map(|(topic, partition)| json!({ "topic": topic, "partition": partition }));
+    json!({
         "id": view.id,
         "state": view.state,
         "producer_id": view.producer_id,
@@ -203,8 +210,10 @@ async fn abort(cluster: &Cluster, args: &AbortArgs, out: &mut dyn Write) -> Resu
     let admin = Admin::new(cluster);
     for id in &args.ids {
         admin.abort_transaction(id).await?;
-        print_line(
+        print_result(
             out,
+            args.json,
+            &json!({ "id": id, "fenced": true }),
             &format!(
                 "{id} no longer has an open transaction; its producer is fenced and must be restarted"
             ),
@@ -221,13 +230,21 @@ async fn hanging(
     let admin = Admin::new(cluster);
     let hanging = admin.hanging_transactions(args.topic.as_deref(), args.older_than).await?;
     let now_ms = cluster.world().wall_ms();
-    if hanging.is_empty() {
+    if hanging.is_empty() && !args.json {
         return print_line(out, "no hanging transactions");
     }
     let mut table = new_table(&["TOPIC", "PARTITION", "START OFFSET", "PRODUCER ID", "IDLE FOR"]);
     for one in &hanging {
         if args.abort {
             admin.abort_hanging(one).await?;
+        }
+        if args.json {
+            let line = json!({
+                "topic": one.partition.0, "partition": one.partition.1, "aborted": args.abort,
+                "start_offset": one.start_offset, "producer_id": one.producer_id,
+                "idle_ms": now_ms - one.last_timestamp_ms,
+            });
+            print_line(out, &line.to_string())?;
         }
         table.add_row([
             one.partition.0.clone(),
@@ -236,6 +253,9 @@ async fn hanging(
             one.producer_id.to_string(),
             human_duration(now_ms - one.last_timestamp_ms),
         ]);
+    }
+    if args.json {
+        return Ok(());
     }
     let done = if args.abort { "aborted" } else { "hanging; --abort ends them" };
     print_line(out, &format!("{}\n{} {done}", table.trim_fmt(), hanging.len()))

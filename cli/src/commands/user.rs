@@ -5,12 +5,13 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use client::{Admin, Cluster};
+use serde_json::json;
 
 use crate::support::args::ClusterArgs;
 use crate::support::connect::{cluster_config, with_cluster};
 use crate::support::error::CliError;
 use crate::support::password::password;
-use crate::support::print::{new_table, print_line};
+use crate::support::print::{new_table, print_line, print_result};
 
 /// Subcommands of `corelog user`.
 #[derive(Debug, Subcommand)]
@@ -22,23 +23,28 @@ PLAIN. A trailing newline in the file is ignored. Connections that used the old 
 seconds.
 
 Examples:
-  corelog user add alice --password-file alice.password
-  head -c 24 /dev/urandom | base64 | corelog user add alice --password-file -")]
-    Add(AddArgs),
+  corelog user create alice --password-file alice.password
+  head -c 24 /dev/urandom | base64 | corelog user create alice --password-file -")]
+    #[command(visible_alias = "add")]
+    Create(CreateArgs),
     /// List users and their SASL mechanisms.
     List(ListArgs),
-    /// Remove a user's password. The user's connections close within seconds.
-    Remove(RemoveArgs),
+    /// Delete a user's password. The user's connections close within seconds.
+    #[command(visible_alias = "remove")]
+    Delete(DeleteArgs),
 }
 
-/// Arguments of `corelog user add`.
+/// Arguments of `corelog user create`.
 #[derive(Debug, Args)]
-pub(crate) struct AddArgs {
+pub(crate) struct CreateArgs {
     /// User name.
     name: String,
     /// File that contains the password; `-` reads standard input.
     #[arg(long, value_name = "FILE")]
     password_file: PathBuf,
+    /// Print one JSON object.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -53,11 +59,14 @@ pub(crate) struct ListArgs {
     cluster: ClusterArgs,
 }
 
-/// Arguments of `corelog user remove`.
+/// Arguments of `corelog user delete`.
 #[derive(Debug, Args)]
-pub(crate) struct RemoveArgs {
+pub(crate) struct DeleteArgs {
     /// User name.
     name: String,
+    /// Print one JSON object.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -65,23 +74,35 @@ pub(crate) struct RemoveArgs {
 /// Runs the subcommand and writes its output to `out`.
 pub(crate) fn run(command: UserCommand, out: &mut dyn Write) -> Result<(), CliError> {
     let args = match &command {
-        UserCommand::Add(args) => &args.cluster,
+        UserCommand::Create(args) => &args.cluster,
         UserCommand::List(args) => &args.cluster,
-        UserCommand::Remove(args) => &args.cluster,
+        UserCommand::Delete(args) => &args.cluster,
     };
     let config = cluster_config(args)?;
     with_cluster(config, async |cluster: Cluster| {
         let admin = Admin::new(&cluster);
         match command {
-            UserCommand::Add(args) => {
+            UserCommand::Create(args) => {
                 let password = password(&args.password_file)?;
-                admin.set_password(&args.name, &password).await?;
-                print_line(out, &format!("user {} has a new password", args.name))
+                let (name, users) = (&args.name, admin.list_users().await);
+                let is_new = users.ok().map(|all| all.iter().all(|(it, _)| it != name));
+                admin.set_password(name, &password).await?;
+                let text = if is_new == Some(true) {
+                    format!("created user {name}")
+                } else {
+                    format!("user {name} has a new password")
+                };
+                print_result(out, args.json, &json!({ "name": name, "created": is_new }), &text)
             }
             UserCommand::List(args) => list(&admin, args.json, out).await,
-            UserCommand::Remove(args) => {
+            UserCommand::Delete(args) => {
                 admin.remove_user(&args.name).await?;
-                print_line(out, &format!("removed user {}", args.name))
+                print_result(
+                    out,
+                    args.json,
+                    &json!({ "name": args.name, "deleted": true }),
+                    &format!("removed user {}", args.name),
+                )
             }
         }
     })
@@ -91,7 +112,7 @@ async fn list(admin: &Admin, json: bool, out: &mut dyn Write) -> Result<(), CliE
     let users = admin.list_users().await?;
     if json {
         for (name, mechanisms) in &users {
-            let line = serde_json::json!({ "name": name, "mechanisms": mechanisms });
+            let line = json!({ "name": name, "mechanisms": mechanisms });
             print_line(out, &line.to_string())?;
         }
         return Ok(());

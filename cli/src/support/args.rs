@@ -7,6 +7,10 @@ use clap::{Args, ValueEnum};
 /// Connection flags shared by all commands that connect to a cluster.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct ClusterArgs {
+    /// Use the settings of this profile [default: that of 'corelog profile use', unless --bootstrap
+    /// or --config is given].
+    #[arg(long, value_name = "NAME", env = "CORELOG_PROFILE")]
+    pub(crate) profile: Option<String>,
     /// Comma-separated bootstrap brokers [default: 127.0.0.1:9092, or :9192 with --protocol
     /// native].
     #[arg(long, short = 'b', aliases = ["bootstrap-server", "bootstrap-servers"], value_name = "HOST:PORT,...", env = "CORELOG_BOOTSTRAP")]
@@ -14,11 +18,14 @@ pub(crate) struct ClusterArgs {
     /// Wire protocol [default: kafka].
     #[arg(long, value_enum, value_name = "PROTOCOL")]
     pub(crate) protocol: Option<Protocol>,
+    /// Connect with TLS and verify brokers against the system's CAs.
+    #[arg(long)]
+    pub(crate) tls: bool,
     /// Connect with TLS and verify brokers against the CA certificates in this PEM file.
     #[arg(long, value_name = "FILE", env = "CORELOG_CA")]
     pub(crate) ca: Option<PathBuf>,
     /// Client certificate to authenticate with, a PEM file.
-    #[arg(long, value_name = "FILE", requires_all = ["ca", "certificate_key"], env = "CORELOG_CERTIFICATE")]
+    #[arg(long, value_name = "FILE", requires = "certificate_key", env = "CORELOG_CERTIFICATE")]
     pub(crate) certificate: Option<PathBuf>,
     /// Private key of the client certificate, a PEM file.
     #[arg(
@@ -39,18 +46,37 @@ pub(crate) struct ClusterArgs {
         env = "CORELOG_USER_PASSWORD_FILE"
     )]
     pub(crate) user_password_file: Option<PathBuf>,
-    /// Read bootstrap, protocol, ca, user and user-password-file from this TOML file. Flags take
-    /// precedence; unknown keys are errors.
+    /// SASL mechanism for --user [default: scram-sha-512].
+    #[arg(long, value_enum, ignore_case = true, value_name = "NAME", env = "CORELOG_MECHANISM")]
+    pub(crate) mechanism: Option<Mechanism>,
+    /// Authenticate with SASL/OAUTHBEARER and the token in this file.
+    #[arg(long, value_name = "FILE", env = "CORELOG_TOKEN_FILE", conflicts_with = "user")]
+    pub(crate) token_file: Option<PathBuf>,
+    /// Read these connection settings, and registry, from a TOML file. Flags take precedence;
+    /// unknown keys are errors.
     #[arg(long, value_name = "FILE", env = "CORELOG_CLIENT_CONFIG")]
     pub(crate) config: Option<PathBuf>,
 }
 
 /// The wire protocols that a broker serves.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, serde::Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, serde::Deserialize, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Protocol {
     /// The Kafka protocol.
     Kafka,
     /// Corelog's native protocol.
     Native,
+}
+
+/// The SASL mechanisms with a password.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, serde::Deserialize, serde::Serialize)]
+pub(crate) enum Mechanism {
+    #[serde(rename = "plain")]
+    Plain,
+    #[value(name = "scram-sha-256")]
+    #[serde(rename = "scram-sha-256")]
+    ScramSha256,
+    #[value(name = "scram-sha-512")]
+    #[serde(rename = "scram-sha-512")]
+    ScramSha512,
 }

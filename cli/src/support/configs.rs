@@ -1,11 +1,12 @@
 //! Parses and prints the configs of topics and groups.
 
-use client::{ClientError, ConfigChange, ConfigEntry, ErrorCode};
+use client::{Admin, ClientError, ConfigChange, ConfigEntry, ErrorCode};
+use futures_util::stream::{self, StreamExt};
 use metadata::config::ConfigKey;
 use metadata::suggest::closest;
 
 use crate::support::error::CliError;
-use crate::support::print::new_table;
+use crate::support::print::{confirm, new_table, note};
 
 /// Formats settings as a table. Returns an empty string if there are none.
 pub(crate) fn settings_text(configs: &[ConfigEntry]) -> String {
@@ -37,6 +38,61 @@ pub(crate) fn key_value(text: &str) -> Result<(String, String), String> {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
         Some(_) | None => Err("expected KEY=VALUE".to_owned()),
     }
+}
+
+/// Like [`key_value`], and converts a value with a unit, such as `7d` or `10GiB`.
+pub(crate) fn setting(text: &str) -> Result<(String, String), String> {
+    let (name, value) = key_value(text)?;
+    client::config_value(&name, &value)
+        .map(|value| (name, value))
+        .map_err(|error| error.to_string())
+}
+
+/// Shows which records `changes` would delete from `topics`, and asks on a terminal.
+pub(crate) async fn confirm_deletions(
+    admin: &Admin,
+    topics: &[String],
+    changes: &[ConfigChange],
+    broker: Option<i32>,
+) -> Result<(), CliError> {
+    const SHOWN_MAX: usize = 20;
+    if topics.len() > 100 {
+        note!("checking what this deletes in {} topics; --yes skips this", topics.len());
+    }
+    let all = stream::iter(topics).map(async |topic| {
+        match admin.deletions_by(topic, changes, broker).await {
+            Ok(sentences) => sentences,
+            Err(ClientError::NoSuchTopic(_)) => Vec::new(),
+            Err(error) => {
+                vec![format!("cannot check whether records of {topic} will be deleted: {error}")]
+            }
+        }
+    });
+    let sentences = all.buffered(32).concat().await;
+    sentences.iter().take(SHOWN_MAX).for_each(|it| note!("corelog: {it}"));
+    if sentences.len() > SHOWN_MAX {
+        note!("corelog: and {} more like these", sentences.len() - SHOWN_MAX);
+    }
+    if sentences.is_empty() {
+        Ok(())
+    } else {
+        confirm("Change the settings?", "nothing was changed")
+    }
+}
+
+/// Whether `changes` include a setting of a topic or broker that decides which records are kept.
+pub(crate) fn may_delete(changes: &[ConfigChange]) -> bool {
+    changed_names(changes).any(|name| {
+        [
+            "retention.",
+            "cleanup.policy",
+            "remote.storage.enable",
+            "min.compaction.lag",
+            "cleaner.min.compaction.lag",
+        ]
+        .iter()
+        .any(|it| name.trim_start_matches("log.").starts_with(it))
+    })
 }
 
 /// Converts the error of a request that changes the settings `names`. If the broker rejected the

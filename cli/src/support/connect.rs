@@ -3,11 +3,13 @@
 use std::path::Path;
 use std::time::Duration;
 
-use client::{ChannelError, ClientError, Cluster, ClusterConfig, Credentials, Trust};
+use client::{
+    ChannelError, ClientError, Cluster, ClusterConfig, Credentials, SaslMechanism, Secret, Trust,
+};
 use futures_lite::future::or;
 use runtime::{ShardsConfig, World, run_shards};
 
-use crate::support::args::{ClusterArgs, Protocol};
+use crate::support::args::{ClusterArgs, Mechanism, Protocol};
 use crate::support::error::CliError;
 use crate::support::password::password;
 use crate::support::settings::Settings;
@@ -19,49 +21,58 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// Builds the client configuration. Flags override the file, which overrides the defaults.
 pub(crate) fn cluster_config(args: &ClusterArgs) -> Result<ClusterConfig, CliError> {
-    let is_setting = |path: &&Path| !path.exists() && path.to_string_lossy().contains('=');
-    if let Some(setting) = args.config.as_deref().filter(is_setting) {
-        return Err(CliError::Usage(format!(
-            "--config names a file with connection settings; did you mean --set {}?",
-            setting.display()
-        )));
-    }
-    let settings = Settings::read(args.config.as_deref())?;
-    let protocol = args.protocol.or(settings.protocol).unwrap_or(Protocol::Kafka);
-    let bootstrap = args.bootstrap.as_deref().or(settings.bootstrap.as_deref());
-    let config = match protocol {
+    client_config(&Settings::of(args)?)
+}
+
+/// Reads the files that `settings` name.
+pub(crate) fn client_config(settings: &Settings) -> Result<ClusterConfig, CliError> {
+    let bootstrap = settings.bootstrap.as_deref();
+    let config = match settings.protocol.unwrap_or(Protocol::Kafka) {
         Protocol::Kafka => ClusterConfig::kafka(bootstrap.unwrap_or("127.0.0.1:9092")),
         Protocol::Native => ClusterConfig::native(bootstrap.unwrap_or("127.0.0.1:9192")),
     };
-    let from_file = (&settings.user, &settings.user_password_file);
-    let user = if args.user.is_some() { (&args.user, &args.user_password_file) } else { from_file };
-    let ca = args.ca.as_deref().or(settings.ca.as_deref());
-    let credentials = match user {
+    let credentials = match (&settings.user, &settings.user_password_file) {
         (Some(user), Some(file)) => {
             Some(Credentials { user: user.clone(), password: password(file)? })
         }
         _ => None,
     };
+    let uses_tls =
+        settings.tls == Some(true) || settings.ca.is_some() || settings.certificate.is_some();
+    if uses_tls && settings.tls == Some(false) {
+        return Err(CliError::Usage("tls = false contradicts a CA or a certificate".to_owned()));
+    }
+    let token = settings.token_file.as_deref().map(read).transpose()?;
     Ok(ClusterConfig {
         client_id: "corelog-cli".to_owned(),
-        trust: ca.map(|ca| tls_config(ca, args)).transpose()?,
+        trust: uses_tls.then(|| tls_config(settings)).transpose()?,
         credentials,
+        mechanism: match settings.mechanism {
+            Some(Mechanism::Plain) => SaslMechanism::Plain,
+            Some(Mechanism::ScramSha256) => SaslMechanism::ScramSha256,
+            Some(Mechanism::ScramSha512) | None => SaslMechanism::ScramSha512,
+        },
+        token: token.map(|it| Secret::new(String::from_utf8_lossy(&it).trim().to_owned())),
         ..config
     })
 }
 
-/// Builds the TLS configuration from the CA file and the optional client certificate.
-fn tls_config(ca: &Path, args: &ClusterArgs) -> Result<Trust, CliError> {
-    let read = |path: &Path| {
-        std::fs::read(path).map_err(|error| CliError::File { path: path.to_owned(), error })
-    };
-    let identity = match (&args.certificate, &args.key) {
+fn read(path: &Path) -> Result<Vec<u8>, CliError> {
+    std::fs::read(path).map_err(|error| CliError::File { path: path.to_owned(), error })
+}
+
+fn tls_config(settings: &Settings) -> Result<Trust, CliError> {
+    let identity = match (&settings.certificate, &settings.certificate_key) {
         (Some(certificate), Some(key)) => Some((read(certificate)?, read(key)?)),
         _ => None,
     };
     let identity =
         identity.as_ref().map(|(certificate, key)| (certificate.as_slice(), key.as_slice()));
-    Trust::new(&read(ca)?, identity).map_err(|what| CliError::Config { path: ca.to_owned(), what })
+    match &settings.ca {
+        Some(ca) => Trust::new(&read(ca)?, identity)
+            .map_err(|what| CliError::Config { path: ca.clone(), what }),
+        None => Trust::system(identity).map_err(|what| CliError::Usage(format!("TLS: {what}"))),
+    }
 }
 
 /// Connects and runs `work` on this thread.
@@ -116,7 +127,9 @@ fn explain(error: ChannelError, config: &ClusterConfig) -> CliError {
     let has_credentials = config.credentials.is_some() || config.token.is_some();
     CliError::Usage(match &error {
         ChannelError::Lost { address, .. } if error.is_tls_port() => {
-            format!("{address}: this port uses TLS; pass --ca with the cluster's CA certificate")
+            format!(
+                "{address}: this port uses TLS; pass --ca with the cluster's CA certificate, or --tls"
+            )
         }
         ChannelError::Lost { address, .. } if error.is_http_port() => format!(
             "{address}: this port uses HTTP, like the admin port; the Kafka port is 9092 by default"
@@ -124,7 +137,10 @@ fn explain(error: ChannelError, config: &ClusterConfig) -> CliError {
         ChannelError::Lost { reason, .. } if reason.contains("CertificateRequired") => {
             format!("{error}; pass --certificate and --certificate-key")
         }
-        ChannelError::Lost { .. } if !has_credentials => format!(
+        ChannelError::Authentication { reason, .. } if reason.contains("supported mechanisms") => {
+            format!("{error}; choose one with --mechanism")
+        }
+        ChannelError::Lost { .. } if !has_credentials && !error.is_isolated() => format!(
             "{error}; this listener may require authentication: pass --user and \
              --user-password-file"
         ),

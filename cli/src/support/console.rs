@@ -22,7 +22,8 @@ use crate::support::registry_client::{RegistryClient, RegistryError};
 use crate::support::serve::{socket_addr, usage};
 use crate::support::services::{HttpListener, LocalBroker, Service};
 
-const DEFAULT_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8080);
+pub(crate) const DEFAULT_ADDRESS: SocketAddr =
+    SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8080);
 const DEFAULT_SCAN_BYTES_PER_SECOND: u64 = 50_000_000;
 const MAX_CONNECTIONS: usize = 256;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -89,7 +90,7 @@ impl ConsoleSettings {
     ) -> Result<HttpListener, CliError> {
         let named = self.file.address.as_deref();
         let address = named.map_or(Ok(DEFAULT_ADDRESS), socket_addr)?;
-        let (server, _, console) = self.configs(folder, io)?;
+        let (server, console) = self.configs(folder, io)?;
         if !address.ip().is_loopback() {
             check_remote_access(&self.file, address, console.requires_authentication)?;
         }
@@ -105,16 +106,20 @@ impl ConsoleSettings {
         io: Option<IoBackend>,
         broker: &LocalBroker,
     ) -> Result<Server, CliError> {
-        let (server, cluster, console) = self.configs(folder, io)?;
-        let service = Box::new(move |context| service_console::service(console, context));
-        Server::start(server, broker.complete(cluster), service).map_err(CliError::Console)
+        let (server, console) = self.configs(folder, io)?;
+        start(server, vec![ConsoleConfig { cluster: broker.complete(console.cluster), ..console }])
     }
 
-    fn configs(
+    /// The settings of a console outside a broker.
+    pub(crate) fn standalone(file: FileConsole) -> Self {
+        Self { file, broker_id: -1, assets: None }
+    }
+
+    pub(crate) fn configs(
         &self,
         folder: &Path,
         io: Option<IoBackend>,
-    ) -> Result<(ServerConfig, ClusterConfig, ConsoleConfig), CliError> {
+    ) -> Result<(ServerConfig, ConsoleConfig), CliError> {
         let file = &self.file;
         let tls = match (&file.certificate, &file.key) {
             (Some(certificate), Some(key)) => Some(pem_files(folder, certificate, key)),
@@ -125,10 +130,6 @@ impl ConsoleSettings {
         let requires_authentication = !bootstrap.bootstrap.is_empty();
         let ca = file.ca.as_ref().map(|ca| folder.join(ca));
         let cluster = ClusterConfig {
-            client_id: "corelog-console".to_owned(),
-            connect_timeout: CONNECT_TIMEOUT,
-            request_timeout: REQUEST_TIMEOUT,
-            metadata_timeout: CONNECT_TIMEOUT,
             trust: ca.clone().filter(|_| requires_authentication).map(read_trust).transpose()?,
             ..bootstrap
         };
@@ -139,6 +140,8 @@ impl ConsoleSettings {
             return Err(invalid("`scan-rate` must be more than 0"));
         }
         let config = ConsoleConfig {
+            name: String::new(),
+            cluster: for_console(cluster),
             broker_id: self.broker_id,
             requires_authentication,
             is_https: tls.is_some(),
@@ -162,8 +165,29 @@ impl ConsoleSettings {
             idle_timeout: IDLE_TIMEOUT,
             io,
         };
-        Ok((server, cluster, config))
+        Ok((server, config))
     }
+}
+
+/// Gives a client the console's name and timeouts.
+pub(crate) fn for_console(cluster: ClusterConfig) -> ClusterConfig {
+    ClusterConfig {
+        client_id: "corelog-console".to_owned(),
+        connect_timeout: CONNECT_TIMEOUT,
+        request_timeout: REQUEST_TIMEOUT,
+        metadata_timeout: CONNECT_TIMEOUT,
+        ..cluster
+    }
+}
+
+/// Starts the thread of a console for `clusters`.
+pub(crate) fn start(
+    server: ServerConfig,
+    clusters: Vec<ConsoleConfig>,
+) -> Result<Server, CliError> {
+    let service = Box::new(move |context| service_console::service(clusters, context));
+    // The server's own client is unused, because each session has its own.
+    Server::start(server, ClusterConfig::default(), service).map_err(CliError::Console)
 }
 
 fn check_remote_access(
@@ -198,6 +222,7 @@ impl SchemaRegistry for RegistryClient {
         let client = self.as_user(user);
         let response = match request {
             RegistryRequest::Get(path) => client.get(&path),
+            RegistryRequest::Put(path, body) => client.put(&path, &body),
             RegistryRequest::Delete(path) => client.delete(&path),
             RegistryRequest::Post(path, body) => {
                 let definition = serde_json::from_value(body);

@@ -18,6 +18,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, fmt as output};
 
 use crate::support::error::CliError;
+use crate::support::print::note;
 
 /// The format of a server's log; unset in client commands.
 static SERVER_FORMAT: OnceLock<LogFormat> = OnceLock::new();
@@ -88,7 +89,7 @@ pub(crate) fn after_flush(action: impl FnOnce() + Send + 'static) {
 /// Reports the error with which the process ends, if any, and writes the remaining log lines.
 pub(crate) fn finish(error: Option<&CliError>) {
     let Some(format) = SERVER_FORMAT.get() else {
-        return error.into_iter().for_each(|error| eprintln!("corelog: {error}"));
+        return error.into_iter().for_each(|error| note!("corelog: {error}"));
     };
     repeats::report_all();
     match (error, format) {
@@ -138,6 +139,8 @@ pub(crate) fn to_stderr(level: &str) {
     let installed = tracing_subscriber::fmt()
         .with_env_filter(filter.unwrap_or_else(|| EnvFilter::new(level)))
         .with_writer(std::io::stderr)
+        // The report of a failed write would go to standard error too, and panic.
+        .log_internal_errors(false)
         .with_ansi(false)
         .fmt_fields(format::debug_fn(write_field).delimited(" "))
         .try_init();

@@ -14,9 +14,10 @@ use rcgen::{
 };
 use security::nodes::Node;
 use security::tls::{InterBrokerTls, MEMBER};
+use serde_json::json;
 
 use crate::support::error::CliError;
-use crate::support::print::print_line;
+use crate::support::print::print_result;
 
 /// Arguments of `corelog cluster certificates`.
 #[derive(Debug, Args)]
@@ -29,6 +30,9 @@ pub(crate) struct CertificatesArgs {
     /// Output directory. If it already contains a CA, that CA signs the new certificates.
     #[arg(long, value_name = "DIR", default_value = "members")]
     dir: PathBuf,
+    /// Print one JSON object per line.
+    #[arg(long)]
+    json: bool,
 }
 
 /// Loads the files named in `[members]` and checks that the certificate is valid for `node` now.
@@ -82,8 +86,10 @@ pub(crate) fn generate_certificates(
         let signed = params.self_signed(&key).map_err(certificate_error)?;
         write_secret(&ca_key, key.serialize_pem().as_bytes())?;
         fs::write(&ca, signed.pem()).map_err(failed(&ca))?;
-        print_line(
+        print_result(
             out,
+            args.json,
+            &json!({ "ca": ca.to_string_lossy() }),
             &format!("{}: CA certificate; do not copy its key to the nodes", ca.display()),
         )?;
     }
@@ -111,7 +117,8 @@ pub(crate) fn generate_certificates(
         write_secret(&key_at, key.serialize_pem().as_bytes())?;
         fs::write(&at, signed.pem()).map_err(failed(&at))?;
         let valid_for = if nodes.is_empty() { "every broker and coordinator" } else { name };
-        print_line(out, &format!("{}: for {valid_for}", at.display()))?;
+        let json = json!({ "name": name, "certificate": at.to_string_lossy(), "key": key_at.to_string_lossy() });
+        print_result(out, args.json, &json, &format!("{}: for {valid_for}", at.display()))?;
     }
     Ok(())
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 
+use crate::support::print::note;
 use crate::support::size::human_bytes;
 
 /// A one-line progress bar or spinner.
@@ -82,7 +83,7 @@ impl Progress {
         self.bar.finish_and_clear();
         let seconds = took.as_secs_f64().max(0.001);
         let rate = |amount: u64| amount as f64 / seconds;
-        eprintln!(
+        note!(
             "{verb} {records} records, {} in {seconds:.2} s ({:.0} records/s, {}/s)",
             human_bytes(bytes),
             rate(records),

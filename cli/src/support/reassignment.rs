@@ -194,7 +194,9 @@ pub(crate) fn print_moves(
         return print_line(out, "no partitions need to move");
     }
     let mut table = new_table(&["TOPIC", "PARTITION", "FROM", "TO", "TO COPY"]);
-    for it in moves {
+    let (internal, others): (Vec<_>, Vec<_>) =
+        moves.iter().partition(|it| inspect::cluster::is_internal_topic(&it.current.partition.0));
+    for it in others.into_iter().chain(internal) {
         let (topic, partition) = it.current.partition.clone();
         let (from, to) = (id_list(&it.current.replicas), id_list(&it.to));
         table.add_row([topic, partition.to_string(), from, to, human_bytes(it.copied_bytes())]);

@@ -22,6 +22,7 @@ use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, parse_pem};
 use crate::support::args::ClusterArgs;
 use crate::support::error::CliError;
 use crate::support::password::password;
+use crate::support::settings::Settings;
 
 /// The address of the registry of `corelog dev`.
 const DEFAULT_URL: &str = "http://127.0.0.1:8081";
@@ -53,6 +54,25 @@ pub(crate) struct RegistryClientArgs {
     #[arg(long, value_name = "FILE", env = "CORELOG_REGISTRY_TOKEN_FILE")]
     #[arg(conflicts_with = "registry_user")]
     registry_token_file: Option<PathBuf>,
+}
+
+impl RegistryClientArgs {
+    /// Replaces the registry's settings for which there is a flag.
+    pub(crate) fn apply(&self, mut settings: Settings) -> Settings {
+        let flags = self.clone();
+        let is_another = flags.registry.is_some() && flags.registry != settings.registry;
+        if is_another || flags.registry_user.is_some() || flags.registry_token_file.is_some() {
+            settings.registry_password_file =
+                flags.registry_password_file.filter(|_| flags.registry_user.is_some());
+            (settings.registry_user, settings.registry_token_file) =
+                (flags.registry_user, flags.registry_token_file);
+        }
+        Settings {
+            registry: flags.registry.or(settings.registry),
+            registry_ca: flags.registry_ca.or(settings.registry_ca),
+            ..settings
+        }
+    }
 }
 
 /// Why a request to the registry failed.
@@ -174,13 +194,35 @@ pub(crate) struct RegistryClient {
 impl RegistryClient {
     /// Reads the credentials but does not connect. `cluster` supplies the default CA and user.
     pub(crate) fn new(args: &RegistryClientArgs, cluster: &ClusterArgs) -> Result<Self, CliError> {
-        let ca = args.registry_ca.as_deref().or(cluster.ca.as_deref());
-        let client = Self::at(args.registry.as_deref().unwrap_or(DEFAULT_URL), ca)?;
+        let (mut settings, profile) =
+            (Settings::of(cluster)?, crate::support::profiles::selected(cluster)?);
+        // A profile's password goes only to the profile's registry.
+        if profile.is_some()
+            && cluster.user.is_none()
+            && args.registry.is_some()
+            && args.registry != settings.registry
+        {
+            settings.user = None;
+        }
+        let settings = args.apply(settings);
+        // The schema ids of a local registry would mean other schemas in the profile's cluster.
+        if let (None, Some(name)) = (&settings.registry, profile) {
+            return Err(CliError::Usage(format!(
+                "profile {name} has no schema registry; pass --registry, or save it with 'corelog profile alter'"
+            )));
+        }
+        Self::with_settings(&settings)
+    }
+
+    /// Like [`Self::new`].
+    pub(crate) fn with_settings(settings: &Settings) -> Result<Self, CliError> {
+        let ca = settings.registry_ca.as_deref().or(settings.ca.as_deref());
+        let client = Self::at(settings.registry.as_deref().unwrap_or(DEFAULT_URL), ca)?;
         // The cluster's password must not cross a network unencrypted.
-        let cluster_user = cluster.user.as_ref().zip(cluster.user_password_file.as_ref());
+        let cluster_user = settings.user.as_ref().zip(settings.user_password_file.as_ref());
         let cluster_user = cluster_user.filter(|_| client.is_confidential);
-        let user = args.registry_user.as_ref().zip(args.registry_password_file.as_ref());
-        let authorization = match (&args.registry_token_file, user.or(cluster_user)) {
+        let user = settings.registry_user.as_ref().zip(settings.registry_password_file.as_ref());
+        let authorization = match (&settings.registry_token_file, user.or(cluster_user)) {
             (Some(file), _) => {
                 let token = std::fs::read_to_string(file).map_err(file_error(file))?;
                 Some(format!("Bearer {}", token.trim()))
@@ -210,8 +252,11 @@ impl RegistryClient {
     }
 
     /// A client that authenticates as `user`, unless the password would cross a network
-    /// unencrypted.
+    /// unencrypted. Without a user, it keeps its own credentials.
     pub(crate) fn as_user(&self, user: Option<&client::Credentials>) -> Self {
+        if user.is_none() {
+            return self.clone();
+        }
         let user = user.filter(|_| self.is_confidential);
         let authorization = user.map(|it| client::Secret::new(basic(&it.user, &it.password)));
         Self { authorization, ..self.clone() }
@@ -223,6 +268,10 @@ impl RegistryClient {
 
     pub(crate) fn delete<T: DeserializeOwned>(&self, path: &str) -> Result<T, RegistryError> {
         self.call(Method::DELETE, path, None)
+    }
+
+    pub(crate) fn put(&self, path: &str, body: &Value) -> Result<Value, RegistryError> {
+        self.call(Method::PUT, path, Some(body.to_string()))
     }
 
     pub(crate) fn post<T: DeserializeOwned>(

@@ -8,7 +8,7 @@ use comfy_table::{CellAlignment, Table};
 use inspect::Query;
 
 use crate::support::error::CliError;
-use crate::support::print::print_line;
+use crate::support::print::{note, print_line};
 
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -33,7 +33,7 @@ pub(crate) async fn from_all<Q: Query>(
         return Err(error.into());
     }
     for (broker, error) in failures {
-        eprintln!("corelog: broker {broker} is missing from the result: {error}");
+        note!("corelog: broker {broker} is missing from the result: {error}");
     }
     Ok(reports)
 }

@@ -6,6 +6,7 @@
 //! of each service's thread.
 
 pub(crate) mod child;
+pub(crate) mod standalone;
 pub(crate) mod supervisor;
 
 use std::ffi::OsString;

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -51,6 +52,9 @@ pub enum AuthorizedResource<'a> {
 }
 
 impl Admin {
+    /// How long a listing waits for one broker before it continues without that broker's part.
+    pub(super) const LISTING_TIMEOUT: Duration = Duration::from_secs(5);
+
     /// Looks up an offset in every partition of `topic`, with one request to each leader
     /// (ListOffsets). The result maps a partition index to its offset, or to `None` if no record
     /// matches. It omits a partition whose leader is missing, unreachable or returns an error.
@@ -73,7 +77,15 @@ impl Admin {
             by_leader.entry(leader).or_default().push(OffsetPart { topic, partition, timestamp });
         }
         let responses = join_all(by_leader.iter().map(async |(leader, parts)| {
-            self.cluster.peer(*leader).await?.list_offsets(isolation, parts).await
+            let lookup =
+                async { self.cluster.peer(*leader).await?.list_offsets(isolation, parts).await };
+            // A search by time may have to read from an object store.
+            let limit = if timestamp < 0 {
+                Self::LISTING_TIMEOUT
+            } else {
+                self.cluster.config().request_timeout
+            };
+            self.cluster.world().timeout(limit, lookup).await.ok()?.ok()
         }));
         let mut offsets = BTreeMap::new();
         for (response, parts) in responses.await.into_iter().zip(by_leader.values()) {

@@ -1,7 +1,7 @@
 //! Admin operations on groups: list, describe, delete, and read or reset consumer offsets. For
 //! share groups, see `shares.rs`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::error_code::ErrorCode;
 
@@ -100,6 +100,51 @@ impl Admin {
         Ok(groups)
     }
 
+    /// Like [`Self::list_groups`], but also during an outage. The second list has a sentence for
+    /// each reason why groups may be missing.
+    ///
+    /// # Errors
+    /// As [`Self::list_groups`], if no broker lists its groups.
+    pub async fn list_available_groups(
+        &self,
+    ) -> Result<(Vec<GroupListing>, Vec<String>), ClientError> {
+        let brokers = self.describe_cluster().await?.brokers;
+        let lists = futures_util::future::join_all(brokers.iter().map(async |broker| {
+            let attempt = async || self.cluster.peer(broker.id).await?.kafka()?.list_groups().await;
+            let list = self
+                .cluster
+                .world()
+                .timeout(Self::LISTING_TIMEOUT, self.retry_on_coordinator_errors(attempt))
+                .await;
+            let timeout_ms = Self::LISTING_TIMEOUT.as_millis() as u64;
+            list.map_err(|_elapsed| crate::ChannelError::TimedOut {
+                address: broker.address(),
+                timeout_ms,
+            })?
+        }));
+        let (mut groups, mut gaps) = (Vec::new(), Vec::new());
+        for (list, broker) in lists.await.into_iter().zip(&brokers) {
+            match list {
+                Ok(list) => groups.extend(list),
+                Err(error) if gaps.len() + 1 == brokers.len() => return Err(error),
+                Err(error) => {
+                    gaps.push(format!("the groups of broker {} are missing: {error}", broker.id));
+                }
+            }
+        }
+        groups.sort_by(|one: &GroupListing, other| one.id.cmp(&other.id));
+        Ok((groups, gaps))
+    }
+
+    /// Returns a warning if groups cannot be listed because their coordinator is offline. Needs
+    /// `DESCRIBE` on `__consumer_offsets`.
+    pub async fn offline_groups_warning(&self) -> Option<&'static str> {
+        let topics = self.cluster.named_topics(&["__consumer_offsets"]).await.ok()?.topics;
+        let is_offline =
+            topics.first()?.outcome.as_ref().ok()?.partitions.iter().any(|it| it.leader.is_none());
+        is_offline.then_some("groups may be missing, because partitions of __consumer_offsets have no leader; see 'corelog cluster health'")
+    }
+
     /// Returns the state and members of a classic, consumer, share or streams group (DescribeGroups
     /// and its per-type counterparts).
     ///
@@ -179,6 +224,57 @@ impl Admin {
             self.group_coordinator(group).await?.kafka()?.delete_group(group).await
         })
         .await
+    }
+
+    /// Returns the partitions in which a group of any kind has an offset, by topic.
+    ///
+    /// # Errors
+    /// As [`Self::group_offsets`].
+    pub async fn group_partitions(
+        &self,
+        group: &GroupView,
+    ) -> Result<BTreeMap<String, Vec<i32>>, ClientError> {
+        let mut all: BTreeMap<String, Vec<i32>> = BTreeMap::new();
+        let mut add = |topic, partition| all.entry(topic).or_default().push(partition);
+        if group.kind == GroupKind::Share {
+            self.share_offsets(&group.id)
+                .await?
+                .into_iter()
+                .for_each(|it| add(it.topic, it.partition));
+        } else {
+            self.group_offsets(&group.id)
+                .await?
+                .into_iter()
+                .for_each(|it| add(it.topic, it.partition));
+        }
+        Ok(all)
+    }
+
+    /// Deletes a group's offsets in one topic, and returns their number (OffsetDelete, KIP-496, or
+    /// DeleteShareGroupOffsets).
+    ///
+    /// # Errors
+    /// [`ClientError::Config`] if the group has no offsets in the topic; [`ClientError::Rejected`]
+    /// if a member subscribes to the topic, or a share group has members.
+    pub async fn delete_group_offsets(
+        &self,
+        group: &str,
+        topic: &str,
+    ) -> Result<usize, ClientError> {
+        let view = self.describe_group(group).await?;
+        let Some(partitions) = self.group_partitions(&view).await?.remove(topic) else {
+            return Err(ClientError::Config(format!(
+                "group {group:?} has no offsets in topic {topic:?}"
+            )));
+        };
+        let attempt = async || {
+            let peer = self.group_coordinator(group).await?;
+            match view.kind {
+                GroupKind::Share => peer.kafka()?.delete_share_offsets(group, topic).await,
+                _ => peer.kafka()?.delete_group_offsets(group, topic, &partitions).await,
+            }
+        };
+        self.retry_on_coordinator_errors(attempt).await.map(|()| partitions.len())
     }
 
     /// Returns a connection to the group coordinator of `group`.

@@ -6,11 +6,12 @@ mod tests;
 mod tiering;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use futures_util::future::join4;
+use futures_util::future::{join_all, join4};
 use inspect::certificates::{CertificateStatus, CertificatesQuery};
 use inspect::cluster::{
-    BrokerStatus, ClusterReport, CoordinatorStatus, PartitionSet, PartitionSummary,
+    BrokerStatus, ClusterReport, CoordinatorStatus, InSyncQuery, PartitionSet, PartitionSummary,
 };
 use inspect::disk::{DiskQuery, DiskReport};
 use inspect::tiering::TieringQuery;
@@ -23,6 +24,10 @@ use crate::error::ClientError;
 const NAMED_MAX: usize = 5;
 /// How long before its expiry a certificate is reported: 14 days, as in the shipped alert rule.
 const CERTIFICATE_WARNING_MS: i64 = 14 * 86_400_000;
+/// How long to wait for a fenced broker, which usually is down.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(750);
+/// A node that is stopped, one that hangs and one behind a broken network are all just silent.
+const BRING_BACK: &str = "start it, or check its host and network if it runs";
 /// The remedy for node certificates that are not valid, and for all that follows from them.
 const RENEW: &str = "first install valid certificates on those nodes, and then restart them \
                      together; see docs/user/runbooks/rotate-certificates.md";
@@ -104,31 +109,54 @@ impl Admin {
     /// # Errors
     /// As [`Self::cluster_report`].
     pub async fn cluster_health(&self) -> Result<ClusterHealth, ClientError> {
-        let disks = self.inspect_all(&DiskQuery {}, report::QUERY_TIMEOUT);
-        let query = TieringQuery { topic: None, problems_only: true };
-        let tiering = self.inspect_all(&query, report::QUERY_TIMEOUT);
-        let (newest, disks, certificates, tiering) =
-            join4(self.newest_report(), disks, self.certificates(), tiering).await;
-        let (report, responding) = newest?;
+        let (report, responding) = self.newest_report().await?;
         let mut health = ClusterHealth::new(report, &responding);
-        // A broker without a report is unreachable, which is a problem already, or runs a release
-        // that does not report its disk.
-        for (id, disk) in disks? {
-            if let Ok(disk) = disk {
-                health.add_disk(id, disk);
-            }
+        let query = TieringQuery { topic: None, problems_only: true };
+        let (disks, tiering, certificates, fenced) = join4(
+            self.inspect_each(&responding, &DiskQuery {}, report::QUERY_TIMEOUT),
+            self.inspect_each(&responding, &query, report::QUERY_TIMEOUT),
+            self.certificates(&responding),
+            self.running_but_fenced(&health.brokers),
+        )
+        .await;
+        if health.is_stale() {
+            let query = InSyncQuery { brokers: health.brokers_down().into_iter().collect() };
+            let found = self.inspect_each(&responding, &query, report::QUERY_TIMEOUT).await;
+            let found = found.into_iter().filter_map(|(_, it)| it.ok());
+            health.check_writes(&found.min_by_key(|it| it.count).unwrap_or_default());
         }
-        let tiering = tiering?.into_iter().filter_map(|(id, report)| Some((id, report.ok()?)));
+        fenced.iter().for_each(|(id, _)| health.note_running(*id));
+        // Apache Kafka and older releases do not report their disks.
+        for (id, disk) in
+            disks.into_iter().filter_map(|(id, it)| Some((id, it.ok()?))).chain(fenced)
+        {
+            health.add_disk(id, disk);
+        }
+        let tiering = tiering.into_iter().filter_map(|(id, report)| Some((id, report.ok()?)));
         health.check_tiering(&tiering.collect::<Vec<_>>());
         certificates.into_iter().for_each(|it| health.check_certificate(it));
         health.cluster_id = self.cluster.view().cluster_id;
         Ok(health)
     }
 
+    /// Returns the id and the disk of each fenced broker that responds.
+    async fn running_but_fenced(&self, brokers: &[BrokerStatus]) -> Vec<(i32, DiskReport)> {
+        let is_reused =
+            |address| brokers.iter().any(|it| it.is_up && it.address.as_ref() == Some(address));
+        let fenced = brokers.iter().filter(|it| !it.is_up);
+        let fenced = fenced
+            .filter_map(|it| Some((it.id, it.address.as_ref().filter(|it| !is_reused(*it))?)));
+        let probes = fenced.map(async |(id, address)| {
+            let disk = self.inspect_at(address, &DiskQuery {});
+            Some((id, self.cluster.world().timeout(PROBE_TIMEOUT, disk).await.ok()?.ok()?))
+        });
+        join_all(probes).await.into_iter().flatten().collect()
+    }
+
     /// Returns the certificates that the brokers report. Their failures are reported elsewhere.
-    async fn certificates(&self) -> Vec<CertificateStatus> {
+    async fn certificates(&self, brokers: &[i32]) -> Vec<CertificateStatus> {
         let own = CertificatesQuery { coordinators: false };
-        let reports = self.inspect_all(&own, report::QUERY_TIMEOUT).await.unwrap_or_default();
+        let reports = self.inspect_each(brokers, &own, report::QUERY_TIMEOUT).await;
         let reports = reports.into_iter().filter_map(|(id, it)| Some((id, it.ok()?.certificates)));
         let (mut all, mut best) = (Vec::new(), None);
         for (id, certificates) in reports {
@@ -162,7 +190,7 @@ impl ClusterHealth {
             rejected_nodes: Vec::new(),
             problems: Vec::new(),
         };
-        health.check_coordinators();
+        health.check_coordinators(report.is_quorum_hidden);
         health.check_brokers();
         health.check_connections(&report.failed_connections);
         health.check_missing_brokers(report.default_replication_factor);
@@ -173,6 +201,24 @@ impl ClusterHealth {
     /// Returns whether there is no problem above [`Severity::Notice`].
     pub fn is_healthy(&self) -> bool {
         self.problems.iter().all(|it| it.severity == Severity::Notice)
+    }
+
+    /// Returns whether no responding broker reaches a controller, so that the leaders and ISRs in
+    /// this report may be out of date.
+    pub fn is_stale(&self) -> bool {
+        self.problems.iter().any(|it| it.kind == "no_controller")
+    }
+
+    /// Returns the number of brokers, including those that have not registered.
+    pub fn broker_count(&self) -> usize {
+        self.brokers.len() + self.unregistered_brokers.len()
+    }
+
+    /// Returns the ids of the brokers that are fenced, do not respond or have not registered.
+    pub fn brokers_down(&self) -> Vec<i32> {
+        let down =
+            self.brokers.iter().filter(|it| !it.is_up || self.unreachable_brokers.contains(&it.id));
+        down.map(|it| it.id).chain(self.unregistered_brokers.clone()).collect()
     }
 
     /// Returns the id of the controller, if one is elected.
@@ -238,15 +284,39 @@ impl ClusterHealth {
         self.problems.insert(position, HealthProblem { severity, kind, message, remedy });
     }
 
-    fn check_coordinators(&mut self) {
-        if self.controller().is_none() {
+    /// Reports the partitions that wait for a broker which no controller removes from their ISR.
+    fn check_writes(&mut self, waiting: &PartitionSet) {
+        let (one, many) = ("waits for a broker that is down", "wait for a broker that is down");
+        if let Some(partitions) = describe(waiting, many, Some(one)) {
+            let message = format!("writes with acks=all have stopped; {partitions}");
+            let remedy =
+                "restore the quorum, because only a controller can change a leader or an ISR";
+            self.add(Severity::Critical, "writes_stopped", message, remedy);
+        }
+    }
+
+    /// Corrects the problem of a fenced broker that has turned out to run.
+    fn note_running(&mut self, id: i32) {
+        let down = format!("broker {id} is down");
+        for problem in self.problems.iter_mut().filter(|it| it.message == down) {
+            problem.kind = "broker_fenced";
+            problem.message = format!("broker {id} runs, but the controller has fenced it");
+            problem.remedy = "unless it is starting or stopping, read its log and check its connection to the coordinators".to_owned();
+        }
+    }
+
+    fn check_coordinators(&mut self, is_quorum_hidden: bool) {
+        if is_quorum_hidden {
+            let message = "the brokers do not report the state of their controllers".to_owned();
+            self.add(Severity::Notice, "quorum_unknown", message, "monitor them separately");
+        } else if self.controller().is_none() {
             let up = self.coordinators.iter().filter(|it| it.is_up).count();
             let message = format!(
-                "no controller is elected, and {up} of {} coordinators respond; leaders cannot \
+                "no responding broker reaches a controller, and {up} of {} coordinators respond; leaders cannot \
                  change, and the state shown here may be out of date",
                 self.coordinators.len()
             );
-            let remedy = "start a majority of the coordinators; if their disks are lost, see \
+            let remedy = "start a majority of the coordinators, or repair the network to them; if their disks are lost, see \
                           'corelog cluster recover --help'";
             self.add(Severity::Critical, "no_controller", message, remedy);
         }
@@ -257,8 +327,12 @@ impl ClusterHealth {
             if !is_up {
                 let since = down_for_ms.map_or(String::new(), |ms| format!(" for {} s", ms / 1000));
                 let message = format!("{name} at {address} is down{since}");
-                let remedy = "start it, or remove it with 'corelog cluster remove-coordinator'";
-                self.add(Severity::Warning, "coordinator_down", message, remedy);
+                let remedy = if self.is_stale() {
+                    BRING_BACK.to_owned()
+                } else {
+                    format!("{BRING_BACK}; to remove it, run 'corelog cluster remove-coordinator'")
+                };
+                self.add(Severity::Warning, "coordinator_down", message, &remedy);
             } else if !is_voter {
                 let message = format!("{name} at {address} is catching up and does not vote yet");
                 self.add(Severity::Warning, "coordinator_catching_up", message, "wait");
@@ -267,15 +341,24 @@ impl ClusterHealth {
     }
 
     fn check_brokers(&mut self) {
-        for BrokerStatus { id, is_up, is_cordoned, .. } in self.brokers.clone() {
+        let is_in_use = self.brokers.iter().any(|it| it.replicas > 2);
+        for BrokerStatus { id, is_up, is_cordoned, replicas, .. } in self.brokers.clone() {
             let decommission = format!("corelog cluster decommission {id}");
             if !is_up {
-                let remedy = format!("start it, or remove it with '{decommission}'");
+                let remedy = format!("{BRING_BACK}; to remove it, run '{decommission}'");
                 self.add(Severity::Warning, "broker_down", format!("broker {id} is down"), &remedy);
             } else if self.unreachable_brokers.contains(&id) {
                 let message = format!("broker {id} does not respond");
                 let remedy = "check that it runs and that its advertised address is reachable";
                 self.add(Severity::Warning, "broker_unreachable", message, remedy);
+            } else if replicas == 0 && is_in_use && !is_cordoned {
+                let remedy = "'corelog cluster reassign' moves its share of the partitions to it";
+                self.add(
+                    Severity::Notice,
+                    "broker_empty",
+                    format!("broker {id} holds no replicas"),
+                    remedy,
+                );
             }
             if is_cordoned {
                 let message = format!("broker {id} is cordoned and gets no new partitions");
@@ -372,7 +455,14 @@ impl ClusterHealth {
                                    be out of date"
                         .to_owned();
             }
-            if matches!(problem.kind, "no_controller" | "coordinator_down" | "broker_down") {
+            if matches!(
+                problem.kind,
+                "no_controller"
+                    | "writes_stopped"
+                    | "coordinator_down"
+                    | "broker_down"
+                    | "broker_fenced"
+            ) {
                 problem.remedy = "replace the invalid node certificates first; they make running \
                                   nodes seem to be down"
                     .to_owned();
@@ -391,6 +481,14 @@ impl ClusterHealth {
                 _ => "check the device, and replace it if necessary",
             };
             self.add(severity, "disk", format!("broker {id}: {reason}"), remedy);
+            let lacks_replicas = |it: &&mut HealthProblem| {
+                matches!(it.kind, "offline_partitions" | "under_min_isr" | "under_replicated")
+            };
+            if !disk.is_writable && self.brokers_down().iter().all(|down| *down == id) {
+                for problem in self.problems.iter_mut().filter(lacks_replicas) {
+                    problem.remedy = "first fix the disks that accept no writes".to_owned();
+                }
+            }
             if disk.state == "failed" {
                 // List the failed disk first. It causes other problems, such as a stopped
                 // coordinator, whose advice to restart or to wait would mislead the operator.
@@ -413,7 +511,7 @@ impl ClusterHealth {
         let catch_up = if self.brokers.iter().all(|it| it.is_up) {
             "wait until the replicas have caught up; if they do not, read their brokers' logs"
         } else {
-            "start the brokers that are down, and wait until they have caught up"
+            "bring back the brokers that are down or fenced, and wait until they have caught up"
         };
         let has_several_brokers = self.brokers.len() > 1;
         let mut check = |set, severity, kind, (singular, plural), remedy| {
@@ -422,8 +520,8 @@ impl ClusterHealth {
             }
         };
         let verb = ("has no leader", "have no leader");
-        let remedy = "start their brokers; 'corelog cluster elect --unclean' elects another \
-                      replica, and loses the records that it lacks";
+        let remedy = "bring back their brokers; 'corelog cluster elect --unclean' elects another \
+                      replica if there is one, and loses the records that it lacks";
         check(&offline, Severity::Critical, "offline_partitions", verb, remedy);
         let verb = (
             "is below min.insync.replicas and rejects acks=all",

@@ -11,6 +11,14 @@ use crate::error::ClientError;
 use crate::wire::Peer;
 
 impl Admin {
+    /// Returns whether the brokers have the Inspect API, which Apache Kafka lacks.
+    ///
+    /// # Errors
+    /// [`ClientError::Channel`] if no broker is reachable.
+    pub async fn has_inspect(&self) -> Result<bool, ClientError> {
+        Ok(self.peer().await?.kafka()?.has_inspect())
+    }
+
     /// Sends `query` to the broker with the id `broker` and returns its report (Inspect).
     ///
     /// # Errors
@@ -49,6 +57,17 @@ impl Admin {
         timeout: Duration,
     ) -> Result<Vec<(i32, Result<Q::Report, ClientError>)>, ClientError> {
         let brokers = self.cluster.refresh_view().await?.brokers;
+        let ids: Vec<i32> = brokers.iter().map(|it| it.id).collect();
+        Ok(self.inspect_each(&ids, query, timeout).await)
+    }
+
+    /// Like [`Self::inspect_all`], for the brokers with these ids.
+    pub(super) async fn inspect_each<Q: Query>(
+        &self,
+        brokers: &[i32],
+        query: &Q,
+        timeout: Duration,
+    ) -> Vec<(i32, Result<Q::Report, ClientError>)> {
         let one = async |id| {
             let result = self.cluster.world().timeout(timeout, self.inspect(id, query)).await;
             let timed_out = |_elapsed| {
@@ -57,7 +76,7 @@ impl Admin {
             };
             (id, result.unwrap_or_else(timed_out))
         };
-        Ok(join_all(brokers.iter().map(|broker| one(broker.id))).await)
+        join_all(brokers.iter().map(|id| one(*id))).await
     }
 }
 

@@ -1,19 +1,32 @@
 //! The lag of a group: its unread records, their age, and when retention may delete them.
 
-use std::collections::BTreeMap;
+pub(crate) mod diagnosis;
+pub(crate) mod sample;
+mod summaries;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::join3;
+use futures_util::stream::{self, StreamExt};
 use serde::Serialize;
 
-use super::{Admin, ConfigEntry, GroupOffset, GroupView, NamedPartition, OffsetQuery};
-use crate::{ClientError, Cluster, ConsumeError, Consumer, ConsumerConfig, Seek};
+use super::{
+    Admin, BatchFetch, CONCURRENT_REQUESTS, ConfigEntry, GroupOffset, GroupView, NamedPartition,
+    OffsetQuery,
+};
+use crate::consumer::fetched::first_timestamp;
+use crate::{ClientError, Isolation, TopicView};
 
 /// How long to wait for the oldest unread records. Partitions that time out are shown without an
 /// age.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Fetch size per partition; only the first record is needed.
-const PARTITION_BYTES: usize = 16 << 10;
+const PARTITION_BYTES: i32 = 16 << 10;
+/// The most partitions of a group whose oldest unread record is fetched.
+const EXAMINED_MAX: usize = 1000;
 
 /// A consumer group's progress in one partition.
 #[derive(Debug, Clone, Default, Serialize)]
@@ -28,10 +41,17 @@ pub struct PartitionLag {
     pub start: Option<i64>,
     /// The high watermark; `None` if the partition is offline or deleted.
     pub end: Option<i64>,
+    /// The last stable offset; `None` if the leader did not report it.
+    pub stable: Option<i64>,
+    /// Whether the partition has no leader.
+    pub is_offline: bool,
     /// The id of the member that the partition is assigned to.
     pub member: Option<String>,
     /// The oldest record that the group has not read.
     pub oldest: OldestUnread,
+    /// When the committed offset was read, in Unix milliseconds; `None` if `oldest` was not looked
+    /// up, because there is no lag or a thousand partitions have more.
+    pub examined_at_ms: Option<i64>,
 }
 
 impl PartitionLag {
@@ -48,16 +68,22 @@ impl PartitionLag {
 
     /// Returns the age of the oldest unread record in milliseconds, or 0 if there is no lag.
     pub fn time_lag_ms(&self, now_ms: i64) -> Option<i64> {
-        let is_read = || (self.lag()? == 0).then_some(0);
+        let is_read = || (self.lag()? == 0 || self.oldest.is_absent).then_some(0);
         self.oldest.age_ms(now_ms).or_else(is_read)
     }
 
-    /// Returns the position of the oldest unread record, if there is one.
-    fn unread_from(&self) -> Option<GroupOffset> {
-        let offset = self.committed?.max(self.start?);
-        let (topic, partition) = (self.topic.clone(), self.partition);
-        (offset < self.end?).then_some(GroupOffset { topic, partition, offset })
+    fn unread(&self) -> Option<Unread> {
+        let (offset, end) = (self.committed?.max(self.start?), self.end?);
+        let from = GroupOffset { topic: self.topic.clone(), partition: self.partition, offset };
+        (offset < end).then_some(Unread { from, stable: self.stable.unwrap_or(0), end })
     }
+}
+
+/// The unread offsets of a partition. Aborted records below `stable` do not count.
+struct Unread {
+    from: GroupOffset,
+    stable: i64,
+    end: i64,
 }
 
 /// The oldest unread record of a partition.
@@ -65,6 +91,8 @@ impl PartitionLag {
 pub struct OldestUnread {
     /// The record's timestamp in Unix milliseconds; `None` if there is no readable unread record.
     pub timestamp_ms: Option<i64>,
+    /// Whether the unread offsets hold no record, as when they are transaction markers.
+    pub is_absent: bool,
     /// The topic's retention settings, if they could be fetched.
     pub retention: Option<Retention>,
 }
@@ -87,107 +115,127 @@ impl Admin {
     /// assigned to a member, sorted by topic and partition.
     ///
     /// # Errors
-    /// As [`Self::group_offsets`] and [`Self::oldest_unread`].
+    /// As [`Self::group_offsets`].
     pub async fn group_lag(&self, group: &GroupView) -> Result<Vec<PartitionLag>, ClientError> {
         let mut all: BTreeMap<NamedPartition, PartitionLag> = BTreeMap::new();
         for GroupOffset { topic, partition, offset } in self.group_offsets(&group.id).await? {
             all.entry((topic, partition)).or_default().committed = Some(offset);
         }
-        for member in &group.members {
-            for partition in &member.partitions {
-                all.entry(partition.clone()).or_default().member = Some(member.id.clone());
+        let now_ms = self.cluster.world().wall_ms();
+        let assigned = || {
+            group.members.iter().flat_map(|it| it.partitions.iter().map(move |one| (one, &it.id)))
+        };
+        let topics =
+            BTreeSet::from_iter(all.keys().chain(assigned().map(|it| it.0)).map(|it| &it.0));
+        let views =
+            stream::iter(topics).map(async |it| (it.clone(), self.describe_topic(it).await.ok()));
+        let views: BTreeMap<_, _> = views.buffer_unordered(CONCURRENT_REQUESTS).collect().await;
+        for (key @ (topic, index), member) in assigned() {
+            // The leader of a classic group can assign partitions that do not exist.
+            if all.contains_key(key)
+                || views[topic].as_ref().is_some_and(|it| it.partition(*index).is_some())
+            {
+                all.entry(key.clone()).or_default().member = Some(member.clone());
             }
         }
-        let with_range = async |((topic, partition), known): (NamedPartition, PartitionLag)| {
-            let (start, end) = self.offset_range(&topic, partition).await;
-            PartitionLag { topic, partition, start, end, ..known }
-        };
-        let mut lags = join_all(all.into_iter().map(with_range)).await;
-        let unread: Vec<GroupOffset> = lags.iter().filter_map(PartitionLag::unread_from).collect();
-        let oldest = self.oldest_unread(&unread).await?;
+        let lags =
+            all.into_iter().map(|((topic, partition), it)| PartitionLag { topic, partition, ..it });
+        let mut lags: Vec<_> = lags.collect();
+        let topics = lags.chunk_by_mut(|a, b| a.topic == b.topic);
+        let topics =
+            topics.filter_map(|it| Some(self.add_offsets(views[&it[0].topic].as_ref()?, it)));
+        stream::iter(topics).buffer_unordered(CONCURRENT_REQUESTS).collect::<()>().await;
+        let mut unread: Vec<_> = lags.iter().filter_map(PartitionLag::unread).collect();
+        unread.sort_by_key(|it| Reverse(it.end - it.from.offset));
+        unread.truncate(EXAMINED_MAX);
+        let oldest = self.oldest_before(&unread).await;
         for lag in &mut lags {
             let found = oldest.get(&(lag.topic.clone(), lag.partition));
             lag.oldest = found.copied().unwrap_or_default();
+            lag.oldest.is_absent |= lag.deleted() > 0 && lag.start == lag.end;
+            lag.examined_at_ms = found.map(|_| now_ms);
         }
         Ok(lags)
     }
 
-    /// Returns a partition's log start offset and high watermark. Does not wait for a leader: both
-    /// are `None` if the partition is offline, deleted or not accessible.
-    pub async fn offset_range(&self, topic: &str, partition: i32) -> (Option<i64>, Option<i64>) {
-        let view = self.cluster.topic(topic).await.ok();
-        if view.and_then(|view| view.partition(partition)?.leader).is_none() {
-            return (None, None);
+    /// Looks up the offsets of partitions of one topic.
+    async fn add_offsets(&self, view: &TopicView, lags: &mut [PartitionLag]) {
+        let find = |query| self.topic_offsets(view, query);
+        // In this order, a record that is appended meanwhile does not resemble an open transaction.
+        let (starts, ends, stable) = join3(
+            find(OffsetQuery::Earliest),
+            find(OffsetQuery::Latest),
+            find(OffsetQuery::LatestCommitted),
+        )
+        .await;
+        for lag in lags {
+            [lag.start, lag.end, lag.stable] =
+                [&starts, &ends, &stable].map(|it| *it.get(&lag.partition)?);
+            lag.is_offline = view.partition(lag.partition).is_some_and(|it| it.leader.is_none());
         }
-        let find = async |query| self.list_offset(topic, partition, query).await.ok()?.offset;
-        (find(OffsetQuery::Earliest).await, find(OffsetQuery::Latest).await)
     }
 
     /// Fetches the timestamp of the first record at each position, and its topic's retention
     /// settings. A record that cannot be read within 10 seconds gets no timestamp.
-    ///
-    /// # Errors
-    /// [`ClientError`] if the cluster rejects a fetch.
     pub async fn oldest_unread(
         &self,
         positions: &[GroupOffset],
-    ) -> Result<BTreeMap<NamedPartition, OldestUnread>, ClientError> {
-        let times =
-            first_timestamps(&self.cluster, positions).await.map_err(|error| match error {
-                ConsumeError::Cluster(error) => error,
-                error => ClientError::Config(error.to_string()),
-            })?;
-        let retentions = retentions(self, positions.iter().map(|it| it.topic.as_str())).await;
-        let oldest = positions.iter().map(|GroupOffset { topic, partition, .. }| {
-            let key = (topic.clone(), *partition);
-            let timestamp_ms = times.get(&key).copied().filter(|since| *since >= 0);
-            (key, OldestUnread { timestamp_ms, retention: retentions.get(topic).copied() })
-        });
-        Ok(oldest.collect())
+    ) -> BTreeMap<NamedPartition, OldestUnread> {
+        self.oldest_before(&Vec::from_iter(positions.iter().map(|it| Unread {
+            from: it.clone(),
+            stable: 0,
+            end: it.offset + 1,
+        })))
+        .await
     }
-}
 
-/// Fetches the timestamp, in Unix milliseconds, of the record at each position. Unreadable records
-/// are skipped.
-///
-/// # Errors
-/// Fails if the cluster rejects a request.
-async fn first_timestamps(
-    cluster: &Cluster,
-    positions: &[GroupOffset],
-) -> Result<BTreeMap<(String, i32), i64>, ConsumeError> {
-    let mut found = BTreeMap::new();
-    if positions.is_empty() {
-        return Ok(found);
+    async fn oldest_before(&self, ranges: &[Unread]) -> BTreeMap<NamedPartition, OldestUnread> {
+        let retentions = retentions(self, ranges.iter().map(|it| it.from.topic.as_str())).await;
+        let world = self.cluster.world();
+        let deadline = world.now() + TIMEOUT;
+        let all = stream::iter(ranges).map(async |range @ Unread { from, .. }| {
+            let left = deadline.since(world.now());
+            let found = match left.is_zero() {
+                true => None,
+                false => world.timeout(left, self.first_record(range)).await.ok().flatten(),
+            };
+            let oldest = OldestUnread {
+                retention: retentions.get(&from.topic).copied(),
+                ..found.unwrap_or_default()
+            };
+            ((from.topic.clone(), from.partition), oldest)
+        });
+        all.buffer_unordered(CONCURRENT_REQUESTS).collect().await
     }
-    let consumer = Consumer::new(
-        cluster,
-        ConsumerConfig { partition_bytes_max: PARTITION_BYTES, ..ConsumerConfig::default() },
-    );
-    for GroupOffset { topic, partition, offset } in positions {
-        consumer.assign(topic, *partition, Seek::Offset(*offset)).await?;
-    }
-    let deadline = cluster.world().now() + TIMEOUT;
-    while found.len() < positions.len() {
-        let left = deadline.since(cluster.world().now());
-        match consumer.poll(left).await {
-            Ok(Some(fetched)) => {
-                let Some(record) = fetched.records().next() else { continue };
-                let key = (record.topic.to_owned(), record.partition);
-                consumer.pause(&key.0, key.1)?;
-                found.entry(key).or_insert(record.timestamp_ms);
+
+    /// Returns `None` if the partition cannot be read.
+    async fn first_record(&self, Unread { from, stable, end }: &Unread) -> Option<OldestUnread> {
+        let (view, partition, mut offset) =
+            (self.cluster.topic(&from.topic).await.ok()?, from.partition, from.offset);
+        while offset < *end {
+            let fetch = BatchFetch {
+                partition,
+                offset,
+                isolation: if offset < *stable {
+                    Isolation::Committed
+                } else {
+                    Isolation::Uncommitted
+                },
+                bytes_max: PARTITION_BYTES,
+            };
+            let found = self.fetch_batches(&view, fetch).await.ok()?;
+            match first_timestamp(&found.batches, &found.aborted, offset)? {
+                ControlFlow::Break(ms) => {
+                    return Some(OldestUnread {
+                        timestamp_ms: (ms >= 0).then_some(ms),
+                        ..OldestUnread::default()
+                    });
+                }
+                ControlFlow::Continue(next) => offset = (next > offset).then_some(next)?,
             }
-            Ok(None) => break,
-            // These errors affect only one partition, so keep reading the others.
-            Err(
-                ConsumeError::Damaged { .. }
-                | ConsumeError::OutOfRange { .. }
-                | ConsumeError::TopicRecreated { .. },
-            ) => {}
-            Err(error) => return Err(error),
         }
+        Some(OldestUnread { is_absent: true, ..OldestUnread::default() })
     }
-    Ok(found)
 }
 
 /// A topic's retention settings.
@@ -228,16 +276,10 @@ async fn retentions<'a>(
     admin: &Admin,
     topics: impl Iterator<Item = &'a str>,
 ) -> BTreeMap<String, Retention> {
-    let mut found = BTreeMap::new();
-    for topic in topics {
-        if found.contains_key(topic) {
-            continue;
-        }
-        if let Ok(configs) = admin.describe_configs(topic).await {
-            found.insert(topic.to_owned(), Retention::of(&configs));
-        }
-    }
-    found
+    let all = stream::iter(BTreeSet::from_iter(topics)).map(async |topic| {
+        Some((topic.to_owned(), Retention::of(&admin.describe_configs(topic).await.ok()?)))
+    });
+    all.buffer_unordered(CONCURRENT_REQUESTS).filter_map(async |it| it).collect().await
 }
 
 #[cfg(test)]
@@ -254,6 +296,8 @@ mod tests {
                 source: ConfigSource::Topic,
                 is_read_only: false,
                 is_sensitive: false,
+                documentation: None,
+                inherited: Vec::new(),
             });
             Retention::of(&entries.collect::<Vec<_>>())
         };

@@ -65,6 +65,12 @@ pub struct ConfigEntry {
     pub is_read_only: bool,
     /// Whether the value is a secret that the broker does not return.
     pub is_sensitive: bool,
+    /// The broker's description of the setting. Only for groups, and from
+    /// [`Admin::describe_configs_in_detail`](crate::Admin::describe_configs_in_detail).
+    pub documentation: Option<String>,
+    /// The broker settings that apply without a value of the topic, each with its source and value,
+    /// in order of precedence. Present when `documentation` is.
+    pub inherited: Vec<(String, ConfigSource, String)>,
 }
 
 /// Where a setting's value comes from.

@@ -1,9 +1,12 @@
 //! Resets a group's offsets in two steps, so that the result can be shown before it is applied.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::stream::{self, StreamExt, TryStreamExt};
 use protocol::error_code::ErrorCode;
 use serde::Serialize;
 
-use super::{Admin, GroupKind, GroupOffset, OffsetQuery};
+use super::{Admin, CONCURRENT_REQUESTS, GroupKind, GroupOffset, OffsetQuery};
 use crate::error::ClientError;
 
 /// The position that a group's offsets are reset to.
@@ -54,25 +57,19 @@ pub struct OffsetChange {
 }
 
 impl Admin {
-    /// Computes the offsets that `group` would get in the given partitions of `topic`, or in all
-    /// of them if `partitions` is empty. Changes nothing.
+    /// Computes the offsets that `group` would get in the given partitions of each topic, or in
+    /// all of them if `partitions` is empty. No `topics` selects the partitions in which the group
+    /// has an offset. Changes nothing.
     ///
     /// # Errors
     /// As [`Self::list_offset`] and [`Self::describe_group`], except that the group may be missing.
-    pub async fn plan_offset_reset(
+    pub async fn plan_offset_resets(
         &self,
         group: &str,
-        topic: &str,
+        topics: &[String],
         partitions: &[i32],
         to: ResetTarget,
-    ) -> Result<OffsetResetPlan, ClientError> {
-        let all = self.describe_topic(topic).await?;
-        let mut partitions = partitions.to_vec();
-        if partitions.is_empty() {
-            partitions.extend(all.partitions.iter().map(|it| it.index));
-        }
-        partitions.sort_unstable();
-        partitions.dedup();
+    ) -> Result<Vec<OffsetResetPlan>, ClientError> {
         let view = match self.describe_group(group).await {
             Err(ClientError::Rejected { code: ErrorCode::GroupIdNotFound, .. }) => None,
             view => Some(view?),
@@ -87,8 +84,39 @@ impl Admin {
         } else {
             self.group_offsets(group).await?
         };
-        let mut changes = Vec::with_capacity(partitions.len());
-        for partition in partitions {
+        let current =
+            BTreeMap::from_iter(current.iter().map(|it| ((&it.topic, it.partition), it.offset)));
+        let committed = current.keys().map(|it| it.0).filter(|_| topics.is_empty());
+        let plans = stream::iter(BTreeSet::from_iter(committed.chain(topics))).map(async |topic| {
+            let mut partitions = self.resolve_offsets(topic, partitions, to).await?;
+            for it in &mut partitions {
+                it.current = current.get(&(topic, it.partition)).copied();
+            }
+            partitions.retain(|it| it.current.is_some() || !topics.is_empty());
+            Ok(OffsetResetPlan {
+                group: group.to_owned(),
+                topic: topic.clone(),
+                group_exists: view.is_some(),
+                is_share_group,
+                active_members: view.as_ref().map_or(0, |it| it.members.len()),
+                partitions,
+            })
+        });
+        plans.buffered(CONCURRENT_REQUESTS).try_collect().await
+    }
+
+    async fn resolve_offsets(
+        &self,
+        topic: &str,
+        partitions: &[i32],
+        to: ResetTarget,
+    ) -> Result<Vec<OffsetChange>, ClientError> {
+        let (view, mut partitions) =
+            (self.describe_topic(topic).await?, BTreeSet::from_iter(partitions.iter().copied()));
+        if partitions.is_empty() {
+            partitions.extend(view.partitions.iter().map(|it| it.index));
+        }
+        let changes = stream::iter(partitions).map(async |partition| {
             let find = async |query| self.list_offset(topic, partition, query).await;
             let start = find(OffsetQuery::Earliest).await?.offset.unwrap_or(0);
             let end = find(OffsetQuery::Latest).await?.offset.unwrap_or(0);
@@ -101,18 +129,33 @@ impl Admin {
                     find(OffsetQuery::Timestamp(ms)).await?.offset.unwrap_or(end)
                 }
             };
-            let current = current.iter().find(|it| it.topic == topic && it.partition == partition);
-            let current = current.map(|it| it.offset);
-            changes.push(OffsetChange { partition, current, new, start, end });
+            Ok(OffsetChange { partition, current: None, new, start, end })
+        });
+        changes.buffered(CONCURRENT_REQUESTS).try_collect().await
+    }
+
+    /// Applies the plans for several topics of one group.
+    ///
+    /// # Errors
+    /// As [`Self::apply_offset_reset`] if nothing was changed. Otherwise, or without a plan,
+    /// [`ClientError::Config`], which names the topics that were not reset.
+    pub async fn apply_offset_resets(&self, plans: &[OffsetResetPlan]) -> Result<(), ClientError> {
+        let Some((first, others)) = plans.split_first() else {
+            return Err(ClientError::Config("the group has no offsets; name a topic".to_owned()));
+        };
+        self.apply_offset_reset(first).await?;
+        let results = stream::iter(others).map(async |it| {
+            Some(format!("topic {}: {}", it.topic, self.apply_offset_reset(it).await.err()?))
+        });
+        let failed: Vec<_> =
+            results.buffered(CONCURRENT_REQUESTS).filter_map(async |it| it).collect().await;
+        match failed.is_empty() {
+            true => Ok(()),
+            false => Err(ClientError::Config(format!(
+                "{}; the other topics were reset",
+                failed.join("; ")
+            ))),
         }
-        Ok(OffsetResetPlan {
-            group: group.to_owned(),
-            topic: topic.to_owned(),
-            group_exists: view.is_some(),
-            is_share_group,
-            active_members: view.map_or(0, |it| it.members.len()),
-            partitions: changes,
-        })
     }
 
     /// Commits the new offsets of `plan` (OffsetCommit or AlterShareGroupOffsets).

@@ -26,6 +26,8 @@ pub struct QuorumMember {
     pub is_voter: bool,
     /// The end offset of this coordinator's copy of the metadata log; -1 if unknown.
     pub log_end_offset: i64,
+    /// Its last fetch by the leader's clock, in Unix milliseconds; -1 if there was none (KIP-836).
+    pub last_fetch_ms: i64,
 }
 
 /// A partition reassignment in progress.

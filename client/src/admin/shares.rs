@@ -68,7 +68,7 @@ impl Admin {
         group: &str,
     ) -> Result<Vec<ConfigEntry>, ClientError> {
         let resource = ConfigResource::Group(group);
-        let described = self.peer().await?.describe_configs(resource).await?;
+        let described = self.peer().await?.describe_configs_with(resource, true, None).await?;
         described.map_err(|it| ClientError::Rejected { code: it.error, message: it.message })
     }
 

@@ -1,6 +1,7 @@
 //! Fetched records. Batches are validated and decompressed once, then read without copying.
 
 use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -69,11 +70,7 @@ impl Fetched {
         aborted: &[(i64, i64)],
         from: i64,
     ) -> Result<(Option<Self>, Option<i64>), String> {
-        let aborted: Vec<_> = aborted
-            .iter()
-            .map(|&(producer_id, first_offset)| AbortedTransaction { producer_id, first_offset })
-            .collect();
-        let parsed = parse((&topic.into(), partition), (batches, &aborted), from)?;
+        let parsed = parse((&topic.into(), partition), (batches, &transactions(aborted)), from)?;
         Ok((parsed.fetched, parsed.next))
     }
 
@@ -85,6 +82,12 @@ impl Fetched {
     /// Returns the partition index.
     pub fn partition(&self) -> i32 {
         self.partition
+    }
+
+    /// Returns whether any of the records was written in a transaction.
+    pub fn is_transactional(&self) -> bool {
+        let mut headers = self.batches.iter().filter_map(|it| BatchHeader::peek(&it.batch));
+        headers.any(|it| it.attributes().has(protocol::batch::Attributes::TRANSACTIONAL))
     }
 
     /// The records, in offset order.
@@ -152,6 +155,45 @@ pub(crate) fn parse(
     let visible = Fetched { topic: Rc::clone(topic), partition, batches, from };
     let fetched = Some(visible).filter(|fetched| !fetched.batches.is_empty());
     Ok(ParsedRecords { fetched, bytes, next, is_truncated })
+}
+
+/// Finds the first visible record at or after `from`, and breaks with its timestamp. Otherwise
+/// continues with the offset after the last whole batch. Returns `None` if a batch is invalid.
+///
+/// At most one batch is decompressed. If it is large, its newest timestamp is the result.
+pub(crate) fn first_timestamp(
+    mut batches: &[u8],
+    aborted: &[(i64, i64)],
+    from: i64,
+) -> Option<ControlFlow<i64, i64>> {
+    const BYTES_MAX: usize = 1 << 20;
+    let (mut filter, mut next) = (AbortedFilter::new(&transactions(aborted)), from);
+    while let Some(length) = whole_batch_bytes(batches).ok()? {
+        let batch = RawBatch(batches.split_off(..length)?).check().ok()?;
+        next = batch.header().base_offset() + i64::from(batch.offset_count());
+        if filter.is_aborted(&batch) || next <= from || batch.is_control() {
+            continue;
+        }
+        let first = |records: &[u8]| {
+            let mut records = Records::new(batch.header(), records).map_while(Result::ok);
+            Some(records.find(|it| it.offset >= from)?.timestamp)
+        };
+        let found = match batch.compression() {
+            Compression::None => first(batch.record_bytes()),
+            codec => decompress(codec, batch.record_bytes(), BYTES_MAX)
+                .map_or(Some(batch.max_timestamp()), |it| first(&it)),
+        };
+        return Some(found.map_or(ControlFlow::Continue(next), ControlFlow::Break));
+    }
+    Some(ControlFlow::Continue(next))
+}
+
+fn transactions(pairs: &[(i64, i64)]) -> Vec<AbortedTransaction> {
+    Vec::from_iter(
+        pairs
+            .iter()
+            .map(|&(producer_id, first_offset)| AbortedTransaction { producer_id, first_offset }),
+    )
 }
 
 /// Identifies the batches of aborted transactions. Each starts at an offset listed by the broker

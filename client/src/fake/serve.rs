@@ -135,6 +135,8 @@ async fn request(
         AnyRequest::ListOffsets(request) => {
             put(&AnyResponse::ListOffsets(list_offsets(fake, &request, (broker, fault))));
         }
+        // The client sends this after a lost connection, in case the broker is isolated.
+        AnyRequest::DescribeCluster(_) => return None,
         other => panic!("the fake does not serve {}", other.api()),
     }
     if fault == Fault::ServeAndClose {

@@ -21,6 +21,8 @@ const PARTS_MAX: usize = 1_024;
 
 /// How long a leader may be unreachable before a warning is logged; long enough for a restart.
 const WARN_AFTER: Duration = Duration::from_secs(3);
+/// How long batches wait for a connection before their leader is looked up again.
+const REROUTE_AFTER: Duration = Duration::from_secs(3);
 
 /// A batch waiting to be sent to the broker.
 pub(super) struct QueuedBatch {
@@ -81,7 +83,15 @@ impl SendQueue {
 
     /// Sends all queued batches in order.
     async fn send_all(&self, shared: &Rc<Shared>) {
-        let peer = match shared.cluster.peer(self.broker).await {
+        let mut connecting = std::pin::pin!(shared.cluster.peer(self.broker));
+        let connected = loop {
+            // A broker that hangs loses its leaderships long before the handshake times out.
+            match shared.world().timeout(REROUTE_AFTER, &mut connecting).await {
+                Ok(connected) => break connected,
+                Err(_elapsed) => self.return_unsent(shared),
+            }
+        };
+        let peer = match connected {
             Ok(peer) => {
                 self.unreachable_since.set(None);
                 peer

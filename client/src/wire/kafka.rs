@@ -31,6 +31,7 @@ use protocol::epoch::ProducerEpoch;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{ProducerId, TopicId};
 use protocol::kafka::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
+use protocol::kafka::describe_cluster::DescribeClusterRequest;
 use protocol::kafka::init_producer_id::InitProducerIdRequest;
 use protocol::kafka::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
@@ -157,6 +158,23 @@ impl KafkaConnection {
         Ok(metadata(&body))
     }
 
+    /// Lists the brokers without any partition's leader (DescribeCluster).
+    pub(crate) async fn describe_cluster(&self) -> Result<ClusterView, ClientError> {
+        let reply = self.shared.call(&DescribeClusterRequest::default()).await?;
+        let body = self.shared.read(&reply, Reply::body)?;
+        check_error_code(body.error_code, body.error_message)?;
+        let brokers = body.brokers.iter().filter_map(|it| {
+            let (host, rack) = (it.host.to_owned(), it.rack.map(str::to_owned));
+            Some(Broker { id: it.broker_id, host, port: it.port.try_into().ok()?, rack })
+        });
+        let cluster_id = Some(body.cluster_id.to_owned());
+        Ok(ClusterView { cluster_id, controller: None, brokers: brokers.collect() })
+    }
+
+    pub(crate) fn has_inspect(&self) -> bool {
+        self.shared.versions.contains_key(&Api::Inspect)
+    }
+
     pub(super) async fn init_producer(&self) -> Result<ProducerIdAndEpoch, ClientError> {
         let request = InitProducerIdRequest {
             // The timeout is unused without a transactional id, but must be positive.
@@ -231,7 +249,7 @@ impl Shared {
         request: &Q,
         version: Version,
     ) -> Result<Reply<Q>, ChannelError> {
-        let admission = self.channel.admit().await;
+        let admission = self.channel.admit_api(Q::API).await;
         let pending = self.submit(admission, Expect::Response, request, version)?;
         self.reply(pending, version, self.timeout).await
     }
@@ -338,6 +356,10 @@ impl KafkaTransport for KafkaConnection {
 
     fn channel(&self) -> &Channel {
         Self::channel(self)
+    }
+
+    fn serves_during_sasl(&self) -> bool {
+        self.has_inspect()
     }
 
     fn downgrade(&self) -> impl Fn() -> Option<Self> + 'static {

@@ -278,7 +278,7 @@ impl KafkaTransport for NativeConnection {
             ChannelError::Unsupported { address, api: Q::API.name() }.into()
         })?;
         let call = KafkaCallRequest { api: Q::API.key(), version: version.number };
-        let admission = self.channel().admit().await;
+        let admission = self.channel().admit_api(Q::API).await;
         let payload = vec![Bytes::from(body)];
         let bytes = payload[0].len();
         let pending =

@@ -36,6 +36,12 @@ pub(super) trait KafkaTransport: Sized + 'static {
 
     fn channel(&self) -> &Channel;
 
+    /// Whether the broker serves other requests during a re-authentication. Apache Kafka rejects
+    /// them (KIP-368).
+    fn serves_during_sasl(&self) -> bool {
+        true
+    }
+
     /// Returns a weak handle: a function that yields this connection as long as it is still in use
     /// elsewhere.
     fn downgrade(&self) -> impl Fn() -> Option<Self> + 'static;
@@ -91,6 +97,11 @@ async fn reauthenticate<C: KafkaTransport>(
     loop {
         world.sleep(reauthentication_delay(lifetime)).await;
         let Some(transport) = upgrade() else { return };
+        let _held = if transport.serves_during_sasl() {
+            None
+        } else {
+            Some(transport.channel().hold_requests().await)
+        };
         match password_exchange(&transport, &credentials, mechanism).await {
             Ok(Some(next)) => lifetime = next,
             Ok(None) => return,

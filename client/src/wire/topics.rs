@@ -127,15 +127,25 @@ impl Peer {
         &self,
         resource: ConfigResource<'_>,
     ) -> Result<Result<Vec<ConfigEntry>, ApiStatus>, ClientError> {
+        self.describe_configs_with(resource, false, None).await
+    }
+
+    /// With `is_detailed`, also requests the documentation and the synonyms.
+    pub(crate) async fn describe_configs_with(
+        &self,
+        resource: ConfigResource<'_>,
+        is_detailed: bool,
+        keys: Option<&[&str]>,
+    ) -> Result<Result<Vec<ConfigEntry>, ApiStatus>, ClientError> {
         let (resource_type, name) = wire_resource(resource);
         let request = DescribeConfigsRequest {
             resources: vec![DescribeConfigsResource {
                 resource_type,
                 resource_name: name,
-                configuration_keys: None,
+                configuration_keys: keys.map(Vec::from),
             }],
-            include_synonyms: false,
-            include_documentation: false,
+            include_synonyms: is_detailed,
+            include_documentation: is_detailed && keys.is_none(),
         };
         let reply = self.send(&request, i16::MAX).await?;
         let body = self.response_to(&request, &reply)?;
@@ -213,7 +223,12 @@ fn wire_resource(resource: ConfigResource<'_>) -> (i8, &str) {
 }
 
 fn entry(config: &DescribeConfigsResourceResult<'_>) -> ConfigEntry {
+    let synonyms = config.synonyms.iter().filter_map(|it| {
+        Some((it.name.to_owned(), ConfigSource::from_code(it.source.into()), it.value?.to_owned()))
+    });
     ConfigEntry {
+        documentation: config.documentation.map(str::to_owned),
+        inherited: synonyms.filter(|it| it.1 != ConfigSource::Topic).collect(),
         name: config.name.to_owned(),
         value: config.value.map(str::to_owned),
         source: ConfigSource::from_code(config.config_source.into()),

@@ -335,7 +335,7 @@ unused! {
         "socket.receive.buffer.bytes": Int = "102400", Any, Static, Always;
         "socket.send.buffer.bytes": Int = "102400", Any, Static, Always;
     }
-    ignored "the listen backlog is fixed at 1,024 connections per core" {
+    ignored "the listen backlog is fixed at 4,096 connections per core" {
         "socket.listen.backlog.size": Int = "50", AtLeast(1), Static, Always;
     }
 }

@@ -311,10 +311,28 @@ impl Trust {
     /// Fails with a one-line message if an input cannot be parsed or the key does not match the
     /// certificate.
     pub fn new(authorities: &[u8], own: Option<(&[u8], &[u8])>) -> Result<Self, String> {
+        Self::with_roots(roots(authorities)?, own)
+    }
+
+    /// Like [`Self::new`], with the CAs of the operating system, or those in `SSL_CERT_FILE` and
+    /// `SSL_CERT_DIR`. It reads their files, so do not call it on a shard.
+    ///
+    /// # Errors
+    /// As [`Self::new`], or the system has no CA certificate.
+    pub fn system(own: Option<(&[u8], &[u8])>) -> Result<Self, String> {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        if roots.is_empty() {
+            return Err("the system has no CA certificates".to_owned());
+        }
+        Self::with_roots(roots, own)
+    }
+
+    fn with_roots(roots: RootCertStore, own: Option<(&[u8], &[u8])>) -> Result<Self, String> {
         let builder = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .map_err(|error| error.to_string())?
-            .with_root_certificates(roots(authorities)?);
+            .with_root_certificates(roots);
         let mut config = match own {
             None => builder.with_no_client_auth(),
             Some((chain, key)) => builder

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
-use client::{ConfigChange, ConfigEntry};
+use client::{ClientError, ConfigChange, ConfigEntry, config_value};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -36,6 +36,8 @@ struct Setting {
     /// Where the value comes from, such as `topic`, `cluster` or `default`.
     source: &'static str,
     is_read_only: bool,
+    /// The broker's description, which also says if the setting has no effect.
+    description: Option<String>,
 }
 
 fn settings(entries: Vec<ConfigEntry>) -> Vec<Setting> {
@@ -44,6 +46,7 @@ fn settings(entries: Vec<ConfigEntry>) -> Vec<Setting> {
         value: it.value,
         source: it.source.name(),
         is_read_only: it.is_read_only,
+        description: it.documentation,
     });
     settings.collect()
 }
@@ -52,10 +55,12 @@ fn setting<'a>(entries: &'a [ConfigEntry], name: &str) -> Option<&'a str> {
     entries.iter().find(|it| it.name == name)?.value.as_deref()
 }
 
-fn config_changes(configs: BTreeMap<String, Option<String>>) -> Vec<ConfigChange> {
+fn config_changes(
+    configs: BTreeMap<String, Option<String>>,
+) -> Result<Vec<ConfigChange>, ClientError> {
     let changes = configs.into_iter().map(|(name, value)| match value {
-        Some(value) => ConfigChange::Set(name, value),
-        None => ConfigChange::Reset(name),
+        Some(value) => config_value(&name, &value).map(|it| ConfigChange::Set(name, it)),
+        None => Ok(ConfigChange::Reset(name)),
     });
     changes.collect()
 }

@@ -72,6 +72,7 @@ fn status_of(code: ErrorCode) -> u32 {
         | ErrorCode::ResourceNotFound => 404,
         ErrorCode::TopicAlreadyExists
         | ErrorCode::NonEmptyGroup
+        | ErrorCode::GroupSubscribedToTopic
         | ErrorCode::UnknownMemberId
         | ErrorCode::SecurityDisabled => 409,
         ErrorCode::MessageTooLarge => 413,

@@ -13,13 +13,15 @@ mod api;
 mod assets;
 mod error;
 mod guard;
+mod lag;
 mod records;
 mod registry;
 mod request;
 mod routes;
 mod sessions;
 
-use std::cell::{Cell, OnceCell};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -36,6 +38,7 @@ use service_http::{
 };
 
 pub use crate::assets::ReadAsset;
+use crate::lag::LagSamples;
 use crate::registry::SchemaCache;
 pub use crate::registry::{RegistryRequest, SchemaRegistry};
 use crate::request::Waiting;
@@ -43,18 +46,24 @@ use crate::routes::Routes;
 use crate::sessions::Sessions;
 
 const API_PREFIX: &str = "/api/v1";
+/// Precedes the name of a cluster in a path. A path without it belongs to the first cluster.
+const CLUSTER_PREFIX: &str = "/clusters/";
 /// API requests in progress, including those whose client has disconnected.
 const MAX_REQUESTS: usize = 512;
 /// Requests that read or encode records at the same time. Each can hold a decompressed batch.
 const MAX_READERS: usize = 4;
 const MAX_READERS_PER_CALLER: usize = 2;
 
-/// The settings of the console.
+/// The settings of the console for one cluster.
 #[derive(Clone)]
 pub struct ConsoleConfig {
+    /// The cluster's name in paths and in the navigation. Empty in a broker's own console.
+    pub name: String,
+    /// How to connect to the cluster. Its credentials are used only if users do not sign in.
+    pub cluster: ClusterConfig,
     /// The id of the broker that serves the console. It is part of the cookie's name.
     pub broker_id: i32,
-    /// Whether users sign in with SCRAM credentials. Otherwise they are `User:ANONYMOUS`.
+    /// Whether users sign in with a name and a password.
     pub requires_authentication: bool,
     /// Whether the listener serves HTTPS.
     pub is_https: bool,
@@ -74,14 +83,17 @@ pub struct ConsoleConfig {
 struct Console {
     config: Arc<ConsoleConfig>,
     world: World,
-    /// The address of the cluster, without credentials.
-    cluster: ClusterConfig,
+    /// The names of all clusters of this process.
+    names: Vec<String>,
+    lag_samples: LagSamples,
     metrics: Metrics,
     routes: Routes,
     sessions: Sessions,
     sign_ins: Arc<SignInLimiter>,
     schemas: SchemaCache,
     readers: KeyedSemaphore<String>,
+    /// Bounds the memory for descriptions of groups, whose members choose their size.
+    group_requests: KeyedSemaphore<String>,
     /// Each call occupies one of the four blocking threads, so a caller makes one at a time.
     registry_calls: KeyedSemaphore<String>,
     /// When the scans have used up the bytes that they have read so far.
@@ -89,12 +101,12 @@ struct Console {
 }
 
 thread_local! {
-    static CONSOLE: OnceCell<Rc<Console>> = const { OnceCell::new() };
+    static CONSOLES: RefCell<BTreeMap<String, Rc<Console>>> = const { RefCell::new(BTreeMap::new()) };
 }
 
 #[derive(Clone)]
 struct Frontend {
-    config: Arc<ConsoleConfig>,
+    configs: Arc<[Arc<ConsoleConfig>]>,
     bridge: Bridge,
     requests: Arc<KeyedSemaphore<IpAddr>>,
     metrics: Metrics,
@@ -102,10 +114,15 @@ struct Frontend {
 
 /// Builds the console's handler for [`service_http::Server::start`]. The server must not
 /// authenticate callers itself.
-pub fn service(config: ConsoleConfig, context: Context) -> Router {
+pub fn service(configs: Vec<ConsoleConfig>, context: Context) -> Router {
     let Context { bridge, metrics, .. } = context;
     let requests = Arc::new(KeyedSemaphore::new(MAX_REQUESTS, MAX_REQUESTS / 4));
-    let frontend = Frontend { config: Arc::new(config), bridge, requests, metrics };
+    let frontend = Frontend {
+        configs: configs.into_iter().map(Arc::new).collect(),
+        bridge,
+        requests,
+        metrics,
+    };
     Router::new().fallback(async move |request: axum::extract::Request| {
         let mut response = frontend.handle(request).await.into_response();
         guard::add_security_headers(response.headers_mut());
@@ -114,15 +131,29 @@ pub fn service(config: ConsoleConfig, context: Context) -> Router {
 }
 
 impl Frontend {
+    /// Returns the settings of the cluster that the path names, and removes the name from the path.
+    fn select_cluster(&self, head: &mut Parts) -> Option<Arc<ConsoleConfig>> {
+        let Some(rest) = head.uri.path_and_query()?.as_str().strip_prefix(CLUSTER_PREFIX) else {
+            return self.configs.first().cloned();
+        };
+        let (name, path) = rest.split_at(rest.find('/')?);
+        let config = self.configs.iter().find(|it| !name.is_empty() && it.name == name)?;
+        head.uri = path.parse().ok()?;
+        Some(Arc::clone(config))
+    }
+
     async fn handle(self, request: axum::extract::Request) -> Result<Response, ApiError> {
         let (mut head, body) = request.into_parts();
-        guard::check(&self.config, &head).inspect_err(|error| {
+        let config = self.select_cluster(&mut head);
+        let config = config
+            .ok_or_else(|| ApiError::new(404, "no such cluster; its path is /clusters/NAME/"))?;
+        guard::check(&config, &head).inspect_err(|error| {
             if error.code == 403 && self.metrics.count("foreign_requests") {
                 tracing::warn!(target: "audit", %error, "console request rejected");
             }
         })?;
         if !head.uri.path().starts_with(API_PREFIX) {
-            return assets::serve(&self.config, &head);
+            return assets::serve(&config, &head);
         }
         let body = to_bytes(body, MAX_BODY_BYTES).await.map_err(|it| ApiError::new(400, it))?;
         let waiting = Arc::new(Waiting);
@@ -131,28 +162,38 @@ impl Frontend {
         let bridge = self.bridge.clone();
         let job = async move |session: Rc<Session>| {
             let _permit = permit;
-            self.run(&session, head, body).await
+            self.run(&session, config, head, body).await
         };
         bridge.run(job).await
     }
 
-    async fn run(self, session: &Session, head: Parts, body: Bytes) -> Response {
+    async fn run(
+        self,
+        session: &Session,
+        config: Arc<ConsoleConfig>,
+        head: Parts,
+        body: Bytes,
+    ) -> Response {
         let create = || {
             Rc::new(Console {
-                config: self.config,
+                config: Arc::clone(&config),
                 world: session.world.clone(),
-                cluster: session.config.clone(),
+                names: self.configs.iter().map(|it| it.name.clone()).collect(),
+                lag_samples: LagSamples::default(),
                 metrics: self.metrics,
                 routes: Routes::new(),
                 sessions: Sessions::default(),
                 sign_ins: Arc::default(),
                 schemas: SchemaCache::default(),
                 readers: KeyedSemaphore::new(MAX_READERS, MAX_READERS_PER_CALLER),
+                group_requests: KeyedSemaphore::new(12, 3),
                 registry_calls: KeyedSemaphore::new(3, 1),
                 scan_clock: Cell::new(Nanos::ZERO),
             })
         };
-        let console = CONSOLE.with(|console| Rc::clone(console.get_or_init(create)));
+        let console = CONSOLES.with_borrow_mut(|all| {
+            Rc::clone(all.entry(config.name.clone()).or_insert_with(create))
+        });
         routes::respond(console, head, body).await
     }
 }

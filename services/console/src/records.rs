@@ -2,6 +2,7 @@
 
 pub(crate) mod cursor;
 pub(crate) mod filter;
+pub(crate) mod formats;
 pub(crate) mod json;
 pub(crate) mod reader;
 pub(crate) mod scan;

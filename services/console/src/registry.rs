@@ -21,7 +21,7 @@ const CACHE_LIFETIME: Duration = Duration::from_secs(60);
 /// The memory of the cached schemas. One request may hold as much again.
 pub(crate) const MAX_CACHED_BYTES: usize = 32 << 20;
 /// Charging each entry at least this much bounds their number.
-const MIN_ENTRY_BYTES: usize = 16 << 10;
+pub(crate) const MIN_ENTRY_BYTES: usize = 16 << 10;
 
 /// A request to the REST API of the schema registry.
 #[derive(Debug)]
@@ -30,6 +30,8 @@ pub enum RegistryRequest {
     Get(String),
     /// POST, with a path and a schema definition as the body.
     Post(String, Value),
+    /// PUT, with a path and a body.
+    Put(String, Value),
     /// DELETE, with a path.
     Delete(String),
 }
@@ -73,13 +75,20 @@ pub(crate) struct SchemaCache(RefCell<BTreeMap<CacheKey, (SchemaLookup, Nanos)>>
 
 impl SchemaCache {
     /// Adds `lookup` if it can fit, and evicts the oldest entries until it does.
-    fn insert(&self, key: CacheKey, lookup: SchemaLookup, now: Nanos) {
+    pub(crate) fn insert(&self, key: CacheKey, lookup: SchemaLookup, now: Nanos) {
         let Some(available) = MAX_CACHED_BYTES.checked_sub(lookup.bytes) else { return };
         let mut entries = self.0.borrow_mut();
         entries.retain(|_, (_, at)| now.since(*at) < CACHE_LIFETIME);
         while entries.values().map(|(it, _)| it.bytes).sum::<usize>() > available {
-            let oldest = entries.values().map(|(_, at)| *at).min();
-            entries.retain(|_, (_, at)| Some(*at) > oldest);
+            let mut sessions = BTreeMap::new();
+            entries
+                .iter()
+                .for_each(|(key, (it, _))| *sessions.entry(&key.0).or_insert(0) += it.bytes);
+            // The oldest entry of the session that uses the most.
+            let victim =
+                entries.iter().max_by_key(|(key, (_, at))| (sessions[&key.0], now.since(*at)));
+            let Some(victim) = victim.map(|it| it.0.clone()) else { break };
+            entries.remove(&victim);
         }
         entries.insert(key, (lookup, now));
     }
@@ -119,6 +128,14 @@ impl Request {
             Ok((schema, bytes))
         };
         self.blocking(fetch).await?
+    }
+
+    /// Fetches the latest schema of `subject`, and its id. Call it with the permit of a reader.
+    pub(crate) async fn latest_schema(&self, subject: &str) -> Result<(Schema, i32)> {
+        let path = format!("/subjects/{}/versions/latest", crate::api::subjects::escape(subject));
+        let id = self.registry(RegistryRequest::Get(path)).await?["id"].as_i64();
+        let id = id.and_then(|id| i32::try_from(id).ok()).unwrap_or(0);
+        Ok((self.fetch_schema(subject, SchemaId::Number(id)).await?.0, id))
     }
 
     /// Fetches and caches a schema for decoding. Encoding with it would exceed its estimated size.

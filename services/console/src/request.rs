@@ -299,6 +299,12 @@ impl Request {
     /// The reports of all brokers that respond, or of the one in the parameter `broker`.
     pub(crate) async fn inspect<Q: Query>(&self, query: &Q) -> Result<Vec<(i32, Q::Report)>> {
         let only: Option<i32> = self.parameter("broker")?;
+        if !self.admin.has_inspect().await? {
+            return Err(Error::new(
+                409,
+                "this needs Corelog brokers; Apache Kafka does not report it",
+            ));
+        }
         let mut reports = Vec::new();
         for (broker, report) in self.admin.inspect_all(query, BROKER_TIMEOUT).await? {
             match report {
@@ -335,7 +341,8 @@ impl Request {
 
     /// Whether the caller may use Inspect. Checking first keeps denials out of the audit log.
     pub(crate) async fn may_inspect(&self) -> Result<bool> {
-        Ok(self.operations(AuthorizedResource::Cluster).await?.contains(&"describe"))
+        Ok(self.admin.has_inspect().await?
+            && self.operations(AuthorizedResource::Cluster).await?.contains(&"describe"))
     }
 
     /// Writes the audit entry for access to the records of `topic`. Brokers do not audit fetches.

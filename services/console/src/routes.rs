@@ -30,7 +30,7 @@ const DESCRIPTION: &str = "The API behind Corelog's web console. It acts as the 
 macro_rules! handlers {
     ($($module:ident: $($handler:ident)*;)*) => {
         #[derive(OpenApi)]
-        #[openapi(paths(session::sign_in, $($($module::$handler),*),*))]
+        #[openapi(paths(session::sign_in, session::list_clusters, $($($module::$handler),*),*))]
         struct Description;
 
         async fn dispatch(operation: &str, request: &Request) -> Result<Response> {
@@ -47,13 +47,14 @@ handlers! {
     overview: get_overview get_history;
     topics: list_topics create_topic get_topic alter_topic delete_topic delete_records;
     deleted: list_deleted_topics restore_topic;
-    records: list_records count_records export_records get_record download_record;
+    records: list_records count_records export_records get_record download_record upload_schema;
     produce: produce_records copy_records redrive_records;
-    groups: list_groups get_group alter_group reset_group delete_group;
+    groups: list_groups get_group alter_group reset_group delete_offsets delete_group;
     latency: get_latency get_heatmap list_incidents get_incident;
     diagnostics: download_trace download_bundle;
     clients: list_clients list_connections;
-    subjects: list_subjects get_subject get_version register_version delete_subject;
+    subjects: list_subjects get_subject get_version register_version delete_subject
+        get_sample set_compatibility;
     brokers: list_brokers list_reassignments plan_reassignment start_reassignment
         cancel_reassignments elect_leaders;
     transactions: list_transactions abort_transaction list_hanging abort_hanging;
@@ -170,8 +171,14 @@ async fn route(console: Rc<Console>, mut head: Parts, body: Bytes) -> Result<Res
     if operation == "sign_in" {
         return session::sign_in(&console, &head, &body).await;
     }
+    if operation == "list_clusters" {
+        return Ok(session::list_clusters(&console));
+    }
     let identity = console.identify(&head).await?;
-    if console.config.is_read_only && head.method != Method::GET && operation != "sign_out" {
+    if console.config.is_read_only
+        && head.method != Method::GET
+        && !matches!(operation, "sign_out" | "upload_schema")
+    {
         return Err(Error::new(403, "the console is read-only; see [console] read-only"));
     }
     let values = values.iter().map(|value| {
@@ -181,6 +188,13 @@ async fn route(console: Rc<Console>, mut head: Parts, body: Bytes) -> Result<Res
     });
     let values = values.collect::<Result<_>>()?;
     let request = Request::new(Rc::clone(&console), identity, head, values, body);
+    let mut _permit = None;
+    if ["list_groups", "get_group", "reset_group", "delete_group", "delete_offsets"]
+        .contains(&operation)
+    {
+        _permit = Some(console.group_requests.acquire(request.limit_key(), 1).await);
+        request.cancellation_check()()?;
+    }
     let result = dispatch(operation, &request).await;
     if result.as_ref().is_err_and(|error| error.status() == 401) {
         console.sessions.end(&request.identity.key);

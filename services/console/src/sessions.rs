@@ -11,8 +11,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use axum::http::request::Parts;
-use client::{ChannelError, ClientError, Cluster, ClusterConfig, Credentials, Secret};
+use client::{
+    Admin, ChannelError, ClientError, Cluster, ClusterConfig, ClusterHealth, Credentials, Secret,
+};
 use ring::digest::{SHA256, digest};
+use runtime::sync::Semaphore;
 use runtime::{Nanos, TaskClass};
 use service_http::ApiError;
 
@@ -43,6 +46,11 @@ pub(crate) struct Identity {
     pub(crate) queries: Cluster,
     /// For changes and records. Brokers respond in order, so these must not delay `queries`.
     pub(crate) data: Cluster,
+    /// For the health check, in which a broker can wait seconds for the coordinators.
+    health: Cluster,
+    /// Allows one health check at a time.
+    health_lock: Semaphore,
+    last_health: RefCell<Option<(Nanos, Result<ClusterHealth>)>>,
     pub(crate) problems: ProblemCache,
     /// The last audited read, as its action and topic, and its time.
     pub(crate) last_read: RefCell<Option<(String, Nanos)>>,
@@ -50,6 +58,26 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
+    /// Runs the check of `corelog cluster health`, or waits for the result of one in progress.
+    pub(crate) async fn health(&self) -> Result<ClusterHealth> {
+        let (world, began) = (self.health.world(), self.health.world().now());
+        let _lock = self.health_lock.acquire(1).await;
+        if let Some((_, health)) = self.last_health.borrow().as_ref().filter(|it| it.0 > began) {
+            return health.clone();
+        }
+        let health = Admin::new(&self.health).cluster_health().await.map_err(Error::from);
+        // With Apache Kafka, the check takes a request for each topic.
+        let is_costly =
+            health.is_ok() && !Admin::new(&self.health).has_inspect().await.unwrap_or(true);
+        let lifetime = if is_costly {
+            (world.now().since(began) * 4).min(SWEEP_INTERVAL)
+        } else {
+            Duration::ZERO
+        };
+        self.last_health.replace(Some((world.now() + lifetime, health.clone())));
+        health
+    }
+
     pub(crate) fn user(&self) -> &str {
         self.credentials.as_ref().map_or("ANONYMOUS", |it| &it.user)
     }
@@ -128,7 +156,10 @@ impl Console {
         let Ok(permit) = self.world.timeout(SIGN_IN_WAIT, permit).await else {
             return Err(Error::new(429, "too many sign-ins are in progress; try again"));
         };
-        let config = ClusterConfig { credentials: credentials.clone(), ..self.cluster.clone() };
+        let mut config = self.config.cluster.clone();
+        if self.config.requires_authentication {
+            (config.credentials, config.token) = (credentials.clone(), None);
+        }
         let data = Cluster::connect(&self.world, config.clone()).await;
         permit.finish(data.is_ok());
         if let (Some(_), Err(error @ ClientError::Channel(ChannelError::Lost { .. }))) =
@@ -141,12 +172,16 @@ impl Console {
                 tracing::warn!(target: "audit", %host, user, "console authentication failed");
             }
         })?;
+        let health = Cluster::unconnected(&self.world, config.clone());
         let config = ClusterConfig { request_timeout: QUERY_TIMEOUT, ..config };
         let identity = Rc::new(Identity {
             key,
             credentials,
             queries: Cluster::connect(&self.world, config).await?,
             data,
+            health,
+            health_lock: Semaphore::new(1),
+            last_health: RefCell::default(),
             problems: ProblemCache::default(),
             last_read: RefCell::default(),
             expires_at: self.world.now() + lifetime,

@@ -2,6 +2,7 @@
 
 mod compare;
 mod data;
+pub(crate) mod logical;
 mod parse;
 mod print;
 mod validate;

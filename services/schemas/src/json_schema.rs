@@ -4,6 +4,7 @@
 mod compare;
 mod load;
 mod pattern;
+mod sample;
 mod shape;
 mod validate;
 

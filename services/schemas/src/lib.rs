@@ -10,6 +10,8 @@
 
 mod avro;
 mod compatibility;
+mod decimal;
+mod deserializer;
 mod error;
 mod json;
 mod json_schema;
@@ -20,6 +22,7 @@ use std::fmt;
 use std::str::FromStr;
 
 pub use compatibility::{CompatibilityLevel, Direction, Incompatibility, check_compatibility};
+pub use deserializer::Deserializer;
 pub use error::Error;
 use error::{Result, invalid, invalid_data, quote};
 use limits::{MAX_PAYLOAD_BYTES, MAX_REFERENCE_BYTES, MAX_REFERENCES, MAX_SCHEMA_BYTES, at_most};
@@ -206,6 +209,7 @@ impl Schema {
     /// 64-bit integers are exact JSON numbers. Avro bytes are strings with one character per byte,
     /// and a union value is wrapped as `{"type": value}` only if the union has several branches
     /// besides `null`. Protobuf follows its JSON mapping, with the field names of the schema.
+    /// Decimals are exact JSON numbers; dates, times, timestamps and UUIDs are strings.
     ///
     /// # Errors
     /// The body is truncated, malformed, followed by other bytes or exceeds a limit.
@@ -232,11 +236,26 @@ impl Schema {
         }
     }
 
+    /// Returns a record with placeholder values, as JSON on one line for [`Schema::encode`]. That
+    /// of a JSON Schema may violate constraints such as patterns.
+    ///
+    /// # Errors
+    /// `message` is undefined, or the record would be very large or endless.
+    pub fn sample(&self, message: Option<&str>) -> Result<String> {
+        let sample = match &self.parsed {
+            Parsed::Avro(schema) => schema.sample(),
+            Parsed::Protobuf(schema) => schema.sample(message),
+            Parsed::Json(schema) => schema.sample(),
+        };
+        Ok(sample?.to_string())
+    }
+
     /// Validates `json` and converts it to a complete record payload: the magic byte, `id` as a
     /// big-endian int32, the message indexes for Protobuf, and the data.
     ///
     /// `json` has the form that [`Schema::decode`] returns; Avro's standard JSON encoding is also
-    /// accepted, and fields with a default may be omitted. `message` names the Protobuf message,
+    /// accepted, except for the bytes of decimals and UUIDs, and fields with a default may be
+    /// omitted. A value is never rounded to its logical type. `message` names the Protobuf message,
     /// with or without the package; `None` selects the first. The other types ignore it.
     ///
     /// # Errors
@@ -248,7 +267,7 @@ impl Schema {
         payload.extend(id.to_be_bytes());
         match &self.parsed {
             Parsed::Avro(schema) => schema.encode(&value, &mut payload)?,
-            Parsed::Protobuf(schema) => schema.encode(&value, message, &mut payload)?,
+            Parsed::Protobuf(schema) => schema.encode(value, message, &mut payload)?,
             Parsed::Json(schema) => schema.encode(&value, &mut payload)?,
         }
         at_most(payload.len(), MAX_PAYLOAD_BYTES, "bytes in a record")?;

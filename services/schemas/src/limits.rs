@@ -37,6 +37,8 @@ pub const MAX_STEPS: usize = 4_000_000;
 /// Incompatibilities that one check reports. Further ones are omitted without an error.
 pub const MAX_INCOMPATIBILITIES: usize = 100;
 
+/// Below this nesting, a sample record has only what its schema requires.
+pub(crate) const SAMPLE_DEPTH: usize = 4;
 /// The steps between two checks for cancellation.
 const CANCELLATION_STEPS: usize = 4096;
 
@@ -75,6 +77,11 @@ impl WorkBudget {
     /// Records may be larger than schemas, so their conversion has a higher limit.
     pub(crate) fn for_record() -> Self {
         Self::with_limit(MAX_RECORD_STEPS)
+    }
+
+    /// A sample record is for a person to edit.
+    pub(crate) fn for_sample() -> Self {
+        Self::with_limit(MAX_STEPS / 100)
     }
 
     pub(crate) fn with_limit(limit: usize) -> Self {

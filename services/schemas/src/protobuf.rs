@@ -8,6 +8,7 @@ mod builtin;
 mod compare;
 mod data;
 mod from_descriptor;
+mod logical;
 mod measure;
 mod parse;
 mod print;

@@ -30,7 +30,7 @@ kill -9 "${pid[1]}"
 eventually 1 'coordinator 1 at .* is down for [0-9]+ s' corelog cluster health
 expect 1 'only 1 of 3 coordinators would be up' corelog cluster health --stop coordinator:2
 kill -9 "${pid[2]}"
-eventually 1 'no controller is elected, and 1 of 3 coordinators respond' corelog cluster health
+eventually 1 'reaches a controller, and 1 of 3 coordinators respond' corelog cluster health
 expect 1 'has no leader: solo:' corelog cluster health
 eventually 0 'cannot reach a controller' curl -s 127.0.0.1:$((base+12))/health
 expect 0 '1 of 3 coordinators respond' corelog cluster describe

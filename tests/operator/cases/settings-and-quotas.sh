@@ -27,8 +27,17 @@ expect 0 'removed 1 quota' corelog quota remove user:alice
 expect 1 'has no such quota' corelog quota remove user:alice
 
 corelog completions bash > completions || fail "no completions"
-complete_word() { . ./completions; COMP_WORDS=(corelog cluster "$1") COMP_CWORD=2; _corelog corelog "$1" cluster; echo "${COMPREPLY[*]}"; }
-(set +u; expect 0 '^decommission$' complete_word deco) || exit 1
+mkdir bin; ln -s "$bin" bin/corelog
+complete_words() {
+    PATH=$PWD/bin:$PATH bash -c '. ./completions; COMP_WORDS=(corelog "$@") COMP_CWORD=$# COMP_TYPE=9
+        _clap_complete_corelog corelog "${!#}"; echo "${COMPREPLY[*]}"' - "$@"
+}
+expect 0 '^decommission$' complete_words cluster deco
+expect 0 created corelog topic create orders
+expect 0 offsets corelog group reset billing -t orders --to earliest --create
+expect 0 '^orders$' complete_words consume or
+expect 0 '^billing$' complete_words group describe bi
+CORELOG_BOOTSTRAP=127.0.0.1:1 expect 0 '^orders$' complete_words topic describe -b 127.0.0.1 : $((base+10)) or
 expect 0 '^\.TH corelog 1' corelog man
 corelog man --dir man || fail "no manual pages"
 expect 0 . grep -F '\-\-stop' man/corelog-cluster-health.1

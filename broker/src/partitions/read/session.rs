@@ -216,6 +216,12 @@ impl FetchSession {
         self.size
     }
 
+    /// The topic, index and fetch offset of each partition.
+    pub(crate) fn offsets(&self) -> impl Iterator<Item = (TopicKey<'_>, i32, i64)> {
+        let active = self.partitions.iter().filter(|it| it.is_active);
+        active.map(|it| (self.topics[it.topic as usize].key(), it.index, it.offset))
+    }
+
     /// The signal that the logs of this session's partitions notify.
     pub(crate) const fn signal(&self) -> &Arc<ChangeSignal> {
         &self.signal

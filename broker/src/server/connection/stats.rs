@@ -3,6 +3,7 @@
 //! Every request updates these counters, so an update does not allocate unless a name changes.
 
 use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -10,6 +11,7 @@ use std::time::Duration;
 use inspect::clients::{
     ClientConnection, ConnectionClosed, NAME_BYTES_MAX, RequestLatency, TOPICS_MAX,
 };
+use inspect::fetchers::{Fetcher, PARTITIONS_MAX};
 use protocol::kafka::Api;
 use protocol::{ErrorCode, TopicId};
 use runtime::Nanos;
@@ -19,6 +21,10 @@ use crate::shard::listener::{ListenerState, WireProtocol};
 
 /// More than Kafka's highest API key. Corelog's own APIs are not tracked.
 const API_KEYS: usize = 96;
+/// The time between two Fetch requests whose offsets are recorded.
+const FETCH_SAMPLE_INTERVAL: Duration = Duration::from_millis(400);
+/// How long the offset of a partition is kept while the client fetches only other partitions.
+const FETCH_OFFSET_LIFETIME: Duration = Duration::from_mins(1);
 
 /// A topic that a connection has used. The id is zero in an unused slot.
 #[derive(Debug, Clone, Copy, Default)]
@@ -87,6 +93,11 @@ pub(crate) struct ConnectionStats {
     errors: Cell<u64>,
     last_error: Cell<Option<ErrorCode>>,
     throttled: Cell<Duration>,
+    throttled_until: Cell<Nanos>,
+    is_read_committed: Cell<bool>,
+    /// By topic and partition: the last sampled fetch offset, and its time.
+    fetch_offsets: RefCell<BTreeMap<(TopicId, i32), (i64, Nanos)>>,
+    next_fetch_sample: Cell<Nanos>,
     pub(crate) produce_times: ResponseTimes,
     pub(crate) fetch_times: ResponseTimes,
     /// By API key: the version of the latest request, or -1.
@@ -133,6 +144,10 @@ impl ConnectionStats {
             errors: Cell::new(0),
             last_error: Cell::new(None),
             throttled: Cell::new(Duration::ZERO),
+            throttled_until: Cell::new(now),
+            is_read_committed: Cell::new(false),
+            fetch_offsets: RefCell::default(),
+            next_fetch_sample: Cell::new(now),
             produce_times: ResponseTimes::default(),
             fetch_times: ResponseTimes::default(),
             versions: [const { Cell::new(-1) }; API_KEYS],
@@ -177,7 +192,8 @@ impl ConnectionStats {
         add(&self.bytes_sent, bytes as u64);
     }
 
-    pub(super) fn on_throttled(&self, time: Duration) {
+    pub(super) fn on_throttled(&self, now: Nanos, time: Duration) {
+        self.throttled_until.set(now + time);
         self.throttled.set(self.throttled.get().saturating_add(time));
     }
 
@@ -191,6 +207,55 @@ impl ConnectionStats {
     /// Records that the client fetched from `topic`.
     pub(crate) fn on_fetched(&self, topic: TopicId) {
         move_to_front(&mut self.topics.borrow_mut(), topic).consumed = true;
+    }
+
+    /// Whether the current Fetch request should be passed to [`Self::sample_fetch`].
+    pub(crate) fn wants_fetch_sample(&self) -> bool {
+        self.last_activity.get() >= self.next_fetch_sample.get()
+    }
+
+    /// Records a Fetch request's isolation level, and its offsets by topic and partition.
+    pub(crate) fn sample_fetch(
+        &self,
+        is_read_committed: bool,
+        offsets: impl Iterator<Item = ((TopicId, i32), i64)>,
+    ) {
+        let (now, mut known) = (self.last_activity.get(), self.fetch_offsets.borrow_mut());
+        self.next_fetch_sample.set(now + FETCH_SAMPLE_INTERVAL);
+        self.is_read_committed.set(is_read_committed);
+        known.retain(|_, (_, at)| now.since(*at) < FETCH_OFFSET_LIFETIME);
+        for (partition, offset) in offsets {
+            if known.len() < PARTITIONS_MAX || known.contains_key(&partition) {
+                known.insert(partition, (offset, now));
+            }
+        }
+    }
+
+    /// Describes the connection as a consumer of `topics`; `None` if it has fetched none of them.
+    pub(crate) fn fetcher(
+        &self,
+        topics: &BTreeMap<TopicId, String>,
+        now: Nanos,
+    ) -> Option<Fetcher> {
+        let mut offsets: BTreeMap<String, BTreeMap<i32, i64>> = BTreeMap::new();
+        for ((topic, partition), (offset, _)) in &*self.fetch_offsets.borrow() {
+            if let Some(name) = topics.get(topic) {
+                offsets.entry(name.clone()).or_default().insert(*partition, *offset);
+            }
+        }
+        let identity = self.identity.borrow();
+        let throttled = self.throttled.get().saturating_sub(self.throttled_until.get().since(now));
+        (!offsets.is_empty()).then(|| Fetcher {
+            host: self.peer.ip().to_canonical().to_string(),
+            port: self.peer.port(),
+            user: identity.user.clone(),
+            client_id: identity.client_id.clone(),
+            is_read_committed: self.is_read_committed.get(),
+            fetches: self.fetch_times.count.get(),
+            fetching_ms: self.fetch_times.total_us.get() / 1000,
+            throttled_ms: throttled.as_millis() as u64,
+            offsets,
+        })
     }
 
     /// Counts `code` if it is an error.

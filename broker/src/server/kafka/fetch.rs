@@ -48,7 +48,11 @@ pub(super) async fn handle(
     request.shard.metrics.add(Count::FetchRequests, 1);
     let body = request.decode::<FetchRequest<'_>>()?;
     let fetch = Fetch { request, authorizer, body: &body };
-    match incremental::classify(&fetch) {
+    let kind = incremental::classify(&fetch);
+    if request.caller.stats.wants_fetch_sample() {
+        fetch.sample_offsets(&kind);
+    }
+    match kind {
         FetchKind::Session(session) => incremental::fetch(&fetch, session).await,
         FetchKind::Sessionless => fetch.without_session().await,
         FetchKind::Empty(error_code) => {
@@ -110,6 +114,28 @@ impl Fetch<'_> {
         let id = known.ok_or(unknown)?.id;
         self.request.caller.stats.on_fetched(id);
         Ok(id)
+    }
+
+    #[cold]
+    fn sample_offsets(&self, kind: &FetchKind) {
+        let offsets: Box<dyn Iterator<Item = _>> = match kind {
+            FetchKind::Session(session) => Box::new(session.offsets()),
+            FetchKind::Sessionless => Box::new(self.body.topics.iter().flat_map(|topic| {
+                let key = self.topic_key(topic.topic, topic.topic_id);
+                topic.partitions.iter().map(move |it| (key, it.partition, it.fetch_offset))
+            })),
+            FetchKind::Empty(_) => return,
+        };
+        let image = self.request.shard.view.image();
+        let offsets = offsets.take(inspect::fetchers::PARTITIONS_MAX);
+        let offsets = offsets.filter_map(|(topic, partition, offset)| {
+            let topic = match topic {
+                TopicKey::Id(id) => image.topic(id)?,
+                TopicKey::Name(name) => image.topic_by_name(name)?,
+            };
+            self.authorizer.can_read_topic(topic).then_some(((topic.id, partition), offset))
+        });
+        self.request.caller.stats.sample_fetch(self.is_committed(), offsets);
     }
 
     fn bounds(&self) -> FetchLimits {

@@ -10,6 +10,7 @@ mod clients;
 mod cluster;
 mod diagnostics;
 mod disk;
+mod fetchers;
 mod latency;
 mod stats;
 mod tiering;
@@ -69,6 +70,8 @@ queries! {
     inspect::certificates::CertificatesQuery => certificates::report;
     inspect::clients::ClientsQuery => clients::report;
     inspect::cluster::ClusterQuery => cluster::report;
+    inspect::cluster::InSyncQuery => cluster::in_sync;
+    inspect::fetchers::FetchersQuery => fetchers::report;
     inspect::diagnostics::MetricsQuery => diagnostics::metrics;
     inspect::diagnostics::SettingsQuery => diagnostics::settings;
     inspect::disk::DiskQuery => disk::report;

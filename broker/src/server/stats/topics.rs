@@ -57,13 +57,14 @@ impl Usage {
 pub(crate) async fn fold_shards<T, F>(
     shard: &Rc<Shard>,
     mut value: T,
-    step: impl FnOnce(Rc<Shard>, T) -> F + Copy + Send + 'static,
+    step: impl FnOnce(Rc<Shard>, T) -> F + Clone + Send + 'static,
 ) -> T
 where
     T: Default + Send + 'static,
     F: Future<Output = T> + 'static,
 {
     for id in ShardId::all(shard.count()) {
+        let step = step.clone();
         let run = move |shard: Rc<Shard>| async move {
             timed(&shard, step(Rc::clone(&shard), value)).await
         };

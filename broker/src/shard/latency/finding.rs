@@ -184,7 +184,9 @@ impl Finding {
             }
             Detail::Quota(name, limit) => {
                 found.client_id = Some(client_id.to_owned());
-                format!("throttled because the client {client_id:?} exceeded {name}={limit}")
+                format!(
+                    "throttled because the client {client_id:?} or its user exceeded {name}={limit}"
+                )
             }
             Detail::Coordinator(None) => "waiting for the transaction coordinator".to_owned(),
             Detail::Coordinator(Some(broker)) => {

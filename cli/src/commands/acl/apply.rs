@@ -11,11 +11,12 @@ use client::acl::{
     ANY, Acl, AclEntry, AclFilter, CLUSTER, Pattern, PatternFilter, Permission, ResourceType,
 };
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 use super::{ResourceArgs, RuleArgs, build_acls, parse_operation};
 use crate::support::args::ClusterArgs;
 use crate::support::error::CliError;
-use crate::support::print::print_line;
+use crate::support::print::{print_line, print_result};
 use crate::support::settings::format_toml_error;
 
 /// Maximum number of ACLs per request.
@@ -33,6 +34,9 @@ pub(crate) struct ApplyArgs {
     /// Keep existing ACLs that are not in the file.
     #[arg(long)]
     keep: bool,
+    /// Print one JSON object.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     pub(super) cluster: ClusterArgs,
 }
@@ -154,16 +158,20 @@ pub(super) async fn run(
     let new: Vec<Acl> = desired.difference(&existing).cloned().collect();
     let old: Vec<Acl> =
         if args.keep { Vec::new() } else { existing.difference(&desired).cloned().collect() };
-    for acl in &new {
+    for acl in new.iter().filter(|_| !args.json) {
         print_line(out, &format!("+ {acl}"))?;
     }
-    for acl in &old {
+    for acl in old.iter().filter(|_| !args.json) {
         print_line(out, &format!("- {acl}"))?;
     }
     let (added, removed) = (new.len(), old.len());
+    let list = |acls: &[Acl]| Vec::from_iter(acls.iter().map(super::acl_json));
+    let json = json!({ "added": list(&new), "removed": list(&old), "dry_run": args.dry_run });
     if args.dry_run {
-        return print_line(
+        return print_result(
             out,
+            args.json,
+            &json,
             &format!("would add {added} and remove {removed}; nothing was changed"),
         );
     }
@@ -174,7 +182,7 @@ pub(super) async fn run(
     for chunk in filters.chunks(ACLS_PER_REQUEST) {
         admin.delete_acls(chunk).await?;
     }
-    print_line(out, &format!("added {added}, removed {removed}"))
+    print_result(out, args.json, &json, &format!("added {added}, removed {removed}"))
 }
 
 /// Returns a filter that matches only `acl`.

@@ -9,7 +9,7 @@ use client::{AclQuestion, Admin};
 use super::{parse_operation, principal};
 use crate::support::args::ClusterArgs;
 use crate::support::error::CliError;
-use crate::support::print::print_line;
+use crate::support::print::print_result;
 
 /// Arguments of `corelog acl explain`.
 #[derive(Debug, Args)]
@@ -26,6 +26,9 @@ pub(crate) struct ExplainArgs {
     /// Client IP address [default: an address that no ACL names].
     #[arg(long, value_name = "ADDRESS")]
     host: Option<String>,
+    /// Print one JSON object.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     pub(super) cluster: ClusterArgs,
 }
@@ -56,7 +59,13 @@ pub(super) async fn run(
         name: args.resource.1.clone(),
     };
     let it = admin.explain_acl(&question).await?;
-    print_line(out, &format!("{}\nbecause: {}\n{}", it.decision, it.reason, it.remedy))
+    let json = serde_json::json!({ "allowed": it.is_allowed, "decision": it.decision, "reason": it.reason, "remedy": it.remedy });
+    print_result(
+        out,
+        args.json,
+        &json,
+        &format!("{}\nbecause: {}\n{}", it.decision, it.reason, it.remedy),
+    )
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ use super::file_error;
 use crate::support::args::ClusterArgs;
 use crate::support::connect::{cluster_config, with_cluster_until_stopped};
 use crate::support::error::CliError;
+use crate::support::print::note;
 use crate::support::registry_client::http_agent;
 use crate::support::settings::Settings;
 use crate::support::size::{self, human_bytes};
@@ -91,8 +92,7 @@ pub(super) fn run(args: &RunArgs, out: &mut impl Write) -> Result<(), CliError> 
     let mut workload = Workload::read(&args.workload).map_err(|it| invalid(&args.workload, it))?;
     workload.override_durations(args.duration, args.warm_up);
     let mut config = cluster_config(&args.cluster)?;
-    let has_bootstrap = args.cluster.bootstrap.is_some()
-        || Settings::read(args.cluster.config.as_deref())?.bootstrap.is_some();
+    let has_bootstrap = Settings::of(&args.cluster)?.bootstrap.is_some();
     let driver = match &args.driver {
         Some(path) => Driver::read(path).map_err(|what| invalid(path, what))?,
         None => Driver::default(),
@@ -152,7 +152,7 @@ fn check_writable(path: &Path) -> std::io::Result<()> {
 fn scraper(url: &str, cluster: &ClusterArgs) -> Result<Scraper, CliError> {
     let invalid = |error| CliError::Usage(format!("--broker-metrics needs a URL: {error}"));
     let address: ureq::http::Uri = url.parse().map_err(invalid)?;
-    let agent = http_agent(&address, cluster.ca.as_deref())?;
+    let agent = http_agent(&address, Settings::of(cluster)?.ca.as_deref())?;
     let sample = move || {
         let request = agent.get(&address).config().timeout_global(Some(SCRAPE_TIMEOUT)).build();
         let mut response = request.call().map_err(|error| error.to_string())?;
@@ -197,7 +197,7 @@ fn report(result: &RunResult, path: Option<&Path>, out: &mut impl Write) -> Resu
         None => print_summary(&json, out),
     };
     for warning in json["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
-        eprintln!("warning: {warning}");
+        note!("warning: {warning}");
     }
     match result.error() {
         Some(error) => Err(CliError::Unfinished(error.to_owned())),

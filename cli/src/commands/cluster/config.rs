@@ -9,9 +9,11 @@ use metadata::config::{
 };
 
 use crate::support::args::ClusterArgs;
-use crate::support::configs::{changed_names, changes, key_value, settings_text, suggest_setting};
+use crate::support::configs::{
+    changed_names, changes, confirm_deletions, may_delete, setting, settings_text, suggest_setting,
+};
 use crate::support::error::CliError;
-use crate::support::print::{counted, print_json, print_line};
+use crate::support::print::{counted, note, print_json, print_line};
 
 /// Arguments of `corelog cluster config`.
 #[derive(Debug, Args)]
@@ -21,14 +23,14 @@ A setting of one broker overrides a setting of the cluster, which overrides the 
 Examples:
   corelog cluster config                       the settings of the cluster
   corelog cluster config --broker 2 --all      every setting in effect on broker 2, and its source
-  corelog cluster config --set log.retention.ms=259200000 --set min.insync.replicas=2
+  corelog cluster config --set log.retention.ms=3d --set min.insync.replicas=2
   corelog cluster config --reset log.retention.ms")]
 pub(crate) struct ConfigArgs {
     /// Show or change the settings of this broker instead of the cluster's.
     #[arg(long, value_name = "ID")]
     broker: Option<i32>,
     /// Set a broker setting, using Kafka's name for it; may be given more than once.
-    #[arg(long = "set", short = 's', value_name = "KEY=VALUE", value_parser = key_value)]
+    #[arg(long = "set", short = 's', value_name = "KEY=VALUE", value_parser = setting)]
     settings: Vec<(String, String)>,
     /// Remove a setting, so that the file or the default applies; may be given more than once.
     #[arg(long, value_name = "KEY")]
@@ -36,6 +38,9 @@ pub(crate) struct ConfigArgs {
     /// Show all settings, including defaults. Without --broker, those of the first live broker.
     #[arg(long, conflicts_with_all = ["settings", "reset"])]
     all: bool,
+    /// Do not ask before a change that deletes records.
+    #[arg(long, short)]
+    yes: bool,
     /// Print one JSON object.
     #[arg(long)]
     json: bool,
@@ -75,11 +80,15 @@ pub(super) async fn run(
         );
     }
     let changes = changes(args.settings, args.reset);
+    if !args.yes && may_delete(&changes) {
+        let topics = Vec::from_iter(admin.list_topics().await?.into_iter().map(|it| it.name));
+        confirm_deletions(&admin, &topics, &changes, args.broker).await?;
+    }
     let altered = admin.alter_cluster_configs(args.broker, &changes).await;
     altered.map_err(|error| explain(error, &changes))?;
     for name in changed_names(&changes) {
         if let Some(Effect::None(why)) = broker_key(name).map(|key| key.effect) {
-            eprintln!("corelog: setting '{name}' has no effect: {why}");
+            note!("corelog: setting '{name}' has no effect: {why}");
         }
     }
     if args.json {

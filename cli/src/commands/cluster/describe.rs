@@ -23,8 +23,10 @@ pub(super) async fn run(
         Some(_) => Some(formats::status(&admin).await?),
         None => None,
     };
-    let bytes = bytes_by_broker(&admin).await?;
-    let bytes_of = |broker: &BrokerStatus| bytes.get(&broker.id).copied().unwrap_or_default();
+    // An isolated broker does not list its topics.
+    let bytes = if health.is_stale() { None } else { Some(bytes_by_broker(&admin).await?) };
+    let bytes_of =
+        |broker: &BrokerStatus| Some(bytes.as_ref()?.get(&broker.id).copied().unwrap_or(0));
     if json {
         let brokers = health.brokers.iter().map(|it| {
             serde_json::json!({
@@ -75,7 +77,7 @@ pub(super) async fn run(
             it.leaders.to_string(),
             it.replicas.to_string(),
             it.out_of_sync.to_string(),
-            human_bytes(bytes_of(it)),
+            bytes_of(it).map_or("-".to_owned(), human_bytes),
             format!("{}{cordoned}", broker_state(&health, it)),
         ]);
     }

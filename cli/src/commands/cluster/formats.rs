@@ -5,9 +5,10 @@ use std::io::Write;
 
 use client::{Admin, ClientError, FormatLevels};
 use protocol::formats::LEVELS;
+use serde_json::json;
 
 use crate::support::error::CliError;
-use crate::support::print::print_line;
+use crate::support::print::{print_line, print_result, text_output};
 
 /// The cluster's format level and whether it can be raised.
 pub(super) enum FormatStatus {
@@ -60,19 +61,19 @@ impl FormatStatus {
         match self {
             Self::Unknown => serde_json::Value::Null,
             Self::Newest(it) | Self::Upgradable(it) => {
-                serde_json::json!({"level": it.level, "possible": it.supported})
+                json!({"level": it.level, "possible": it.supported})
             }
             Self::Blocked(it, reason) => {
-                serde_json::json!({"level": it.level, "possible": it.level, "hindered": reason})
+                json!({"level": it.level, "possible": it.level, "hindered": reason})
             }
         }
     }
 }
 
-/// Prints what the highest supported level enables, then finalizes it unless `dry_run` is set.
+/// Prints what the highest supported level enables, then finalizes it unless it is a dry run.
 pub(super) async fn finalize(
     admin: &Admin,
-    dry_run: bool,
+    args: &super::FinalizeArgs,
     out: &mut dyn Write,
 ) -> Result<(), CliError> {
     let view = status(admin).await?;
@@ -81,7 +82,9 @@ pub(super) async fn finalize(
             let why = "the broker runs a release without format levels; upgrade it first";
             return Err(CliError::Unfinished(why.to_owned()));
         }
-        FormatStatus::Newest(_) => return print_line(out, &view.to_string()),
+        FormatStatus::Newest(_) => {
+            return print_result(out, args.json, &view.json(), &view.to_string());
+        }
         FormatStatus::Blocked(formats, reason) => {
             let stays = format!("formats stay at level {}: {reason}", formats.level);
             return Err(CliError::Unfinished(stays));
@@ -90,17 +93,22 @@ pub(super) async fn finalize(
     };
     for (level, brings) in LEVELS {
         if (formats.level + 1..=formats.supported).contains(level) {
-            print_line(out, &format!("level {level}: {brings}"))?;
+            print_line(&mut text_output(args.json, out), &format!("level {level}: {brings}"))?;
         }
     }
     let warning = format!(
         "this cannot be undone: releases that support only level {} will reject this cluster's data directories",
         formats.level
     );
-    print_line(out, &warning)?;
-    if dry_run {
-        return print_line(out, "nothing was changed");
+    print_line(&mut text_output(args.json, out), &warning)?;
+    if args.dry_run {
+        return print_result(out, args.json, &view.json(), "nothing was changed");
     }
     admin.finalize_formats(formats.supported).await?;
-    print_line(out, &format!("formats: level {} from now on", formats.supported))
+    print_result(
+        out,
+        args.json,
+        &json!({ "level": formats.supported, "possible": formats.supported }),
+        &format!("formats: level {} from now on", formats.supported),
+    )
 }

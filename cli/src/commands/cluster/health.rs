@@ -8,7 +8,7 @@ use client::{Admin, Cluster, ClusterHealth, ClusterNode};
 
 use crate::support::args::ClusterArgs;
 use crate::support::error::CliError;
-use crate::support::print::{counted, print_json, print_line};
+use crate::support::print::{counted, note, print_json, print_line};
 use crate::support::size::duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -82,7 +82,7 @@ pub(super) async fn run(
             (Ok(health), None) => (health.problems[0].kind, health.problems[0].message.clone()),
         };
         if announced.replace(kind) != Some(kind) {
-            eprintln!("waiting: {obstacle}");
+            note!("waiting: {obstacle}");
         }
         world.sleep(POLL_INTERVAL).await;
     };
@@ -91,7 +91,6 @@ pub(super) async fn run(
     } else {
         print_line(out, &text(&health, args.stop))
     };
-    // The exit code must not depend on whether the reader has closed the pipe.
     match args.stop {
         _ if passes(&health) => printed,
         Some(node) => Err(CliError::Unhealthy(format!("do not stop {} now", node_name(node)))),
@@ -102,6 +101,8 @@ pub(super) async fn run(
 fn json(health: &ClusterHealth, stop: Option<ClusterNode>) -> serde_json::Value {
     let mut object = serde_json::json!(health);
     object["healthy"] = health.is_healthy().into();
+    object["stale"] = health.is_stale().into();
+    object["brokers_down"] = health.brokers_down().into();
     object["controller"] = health.controller().into();
     if let Some(node) = stop {
         let blockers = health.stop_blockers(node);
@@ -113,14 +114,13 @@ fn json(health: &ClusterHealth, stop: Option<ClusterNode>) -> serde_json::Value 
 }
 
 fn text(health: &ClusterHealth, stop: Option<ClusterNode>) -> String {
-    let brokers_up = health.brokers.iter().filter(|it| it.is_up).count();
     let mut lines = vec![format!(
         "{}: {} of {} up, {} of {} up, {}",
         if health.is_healthy() { "healthy" } else { "unhealthy" },
         health.coordinators.iter().filter(|it| it.is_up).count(),
         counted(health.coordinators.len(), "coordinator"),
-        brokers_up - health.unreachable_brokers.len(),
-        counted(health.brokers.len() + health.unregistered_brokers.len(), "broker"),
+        health.broker_count() - health.brokers_down().len(),
+        counted(health.broker_count(), "broker"),
         counted(health.partitions.total, "partition"),
     )];
     for problem in &health.problems {

@@ -18,10 +18,12 @@ use serde_json::json;
 use self::certificates::ClusterFiles;
 use crate::support::error::CliError;
 use crate::support::members::write_secret;
-use crate::support::print::print_line;
+use crate::support::print::{print_line, print_result};
 
 /// The first hosts also run a coordinator.
 const QUORUM_SIZE: usize = 3;
+const CONSOLE_PORT: u16 = 8080;
+const REGISTRY_PORT: u16 = 8081;
 const KAFKA_PORT: u16 = 9092;
 const CLIENT_PORT: u16 = 9093;
 const NATIVE_PORT: u16 = 9192;
@@ -58,6 +60,27 @@ pub(crate) struct InitArgs {
     common: CommonArgs,
 }
 
+/// Arguments of `corelog cluster add-host`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The new node gets the next id, and the settings and files of node 2, including your changes to them.
+See docs/user/runbooks/add-broker.md.
+
+Examples:
+  corelog cluster add-host h4.example.com")]
+pub(crate) struct AddHostArgs {
+    /// The host name or IP address by which clients and the other nodes reach the node.
+    host: String,
+    /// The node's rack. Required if the other nodes have one.
+    #[arg(long, value_name = "NAME")]
+    rack: Option<String>,
+    /// The directory that 'corelog cluster init' created.
+    #[arg(long, value_name = "DIR", default_value = "cluster")]
+    dir: PathBuf,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
 /// Arguments of `corelog cluster rotate`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -77,7 +100,7 @@ pub(crate) struct RotateArgs {
     common: CommonArgs,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 struct CommonArgs {
     /// How long the nodes' new certificates are valid.
     #[arg(long, value_name = "DAYS", default_value_t = 730)]
@@ -114,7 +137,9 @@ pub(super) fn init(args: &InitArgs, out: &mut dyn Write) -> Result<(), CliError>
     for dir in [files.admin_dir(), files.node_dir(1)] {
         write_secret(&dir.join("admin.password"), format!("{password}\n").as_bytes())?;
     }
+    let registry_password = security::base64::encode(&security::scram::random::<24>()) + "\n";
     for (id, host) in (1..).zip(&args.hosts) {
+        write_secret(&files.node_dir(id).join("registry.password"), registry_password.as_bytes())?;
         write_secret(
             &files.node_dir(id).join("server.toml"),
             args.server_toml(id, host).as_bytes(),
@@ -122,7 +147,9 @@ pub(super) fn init(args: &InitArgs, out: &mut dyn Write) -> Result<(), CliError>
     }
     let bootstrap = args.hosts.iter().map(|host| args.address(host, CLIENT_PORT));
     let bootstrap = bootstrap.collect::<Vec<_>>().join(",");
-    let client_config = write_client_files(&files.admin_dir(), &bootstrap, &password)?;
+    let [console, registry] = [CONSOLE_PORT, REGISTRY_PORT]
+        .map(|port| format!("https://{}", args.address(&args.hosts[0], port)));
+    let client_config = write_client_files(&files.admin_dir(), &bootstrap, &registry, &password)?;
     let nodes = (1..).zip(&args.hosts).map(|(id, host)| (id, host, files.node_dir(id)));
     if args.common.json {
         let nodes = nodes.map(|(id, host, dir)| {
@@ -131,7 +158,7 @@ pub(super) fn init(args: &InitArgs, out: &mut dyn Write) -> Result<(), CliError>
         });
         let report = json!({
             "nodes": nodes.collect::<Vec<_>>(), "bootstrap": bootstrap, "certificates_expire": expires,
-            "client_config": client_config.to_string_lossy(),
+            "client_config": client_config.to_string_lossy(), "console": console, "registry": registry,
         });
         return print_line(out, &report.to_string());
     }
@@ -157,7 +184,98 @@ pub(super) fn init(args: &InitArgs, out: &mut dyn Write) -> Result<(), CliError>
     }
     let client_config = client_config.display();
     lines.push(format!("then connect with: corelog cluster health --config {client_config}"));
+    lines.push(format!(
+        "or sign in at {console} as admin, with {}",
+        files.admin_dir().join("admin.password").display()
+    ));
     print_line(out, &lines.join("\n"))
+}
+
+pub(super) fn add_host(args: &AddHostArgs, out: &mut dyn Write) -> Result<(), CliError> {
+    // Node 1 also creates the first users.
+    const TEMPLATE: usize = 2;
+    let (mut files, host) = (ClusterFiles::open(&args.dir)?, &args.host);
+    let hosts = [&files.hosts[..], std::slice::from_ref(host)].concat();
+    check_hosts(&hosts).map_err(CliError::Usage)?;
+    let (id, path) = (hosts.len(), files.node_dir(TEMPLATE).join("server.toml"));
+    let config = args
+        .derive_config(&certificates::read(&path)?, TEMPLATE, hosts)
+        .map_err(|what| CliError::Config { path, what })?;
+    let dir = files.add_host(host, TEMPLATE, &config, args.common.days)?.display().to_string();
+    let start = match host.parse::<IpAddr>() {
+        Ok(ip) if ip.is_loopback() => {
+            format!("start it with: corelog server --config {dir}/server.toml")
+        }
+        _ => format!("copy its files to /etc/corelog on {host}, and start corelog-server there"),
+    };
+    let text = format!("{dir}: {start}\nthen give it partitions with: corelog cluster reassign");
+    print_result(out, args.common.json, &json!({ "id": id, "host": host, "dir": dir }), &text)
+}
+
+impl AddHostArgs {
+    /// Derives the file of the last of `hosts` from `text`, the file of the node `template`. Lines
+    /// that `cluster init` wrote are written for the new node, and the operator's lines are kept.
+    fn derive_config(
+        &self,
+        text: &str,
+        template: usize,
+        hosts: Vec<String>,
+    ) -> Result<String, String> {
+        let parse =
+            |text: &str| text.parse::<toml::Table>().map_err(|error| error.message().to_owned());
+        let old = parse(text)?;
+        let value = |key: &str| old.get(key).and_then(toml::Value::as_str);
+        let port = value("advertise").and_then(|it| it.rsplit(':').next()?.parse::<u16>().ok());
+        let port_offset = port
+            .and_then(|it| it.checked_sub(KAFKA_PORT))
+            .filter(|it| *it <= u16::MAX - METRICS_PORT);
+        let (port_offset, dir) = port_offset
+            .zip(value("dir"))
+            .ok_or("'advertise' or 'dir' is not as 'cluster init' wrote it")?;
+        if value("rack").is_some() && self.rack.is_none() {
+            return Err("this node has a rack; pass --rack for the new one".to_owned());
+        }
+        let data_dir = dir.strip_suffix(&format!("/node-{template}")).unwrap_or(dir).into();
+        let (id, old_host) = (hosts.len(), hosts[template - 1].clone());
+        let init = InitArgs {
+            hosts,
+            out: self.dir.clone(),
+            data_dir,
+            port_offset,
+            common: self.common.clone(),
+        };
+        let (from, to) = (init.server_toml(template, &old_host), init.server_toml(id, &self.host));
+        let mut lines = Vec::new();
+        for line in text.lines() {
+            let key = line.split('=').next().unwrap_or_default().trim();
+            match from.lines().position(|it| it == line) {
+                // Only the coordinators read the defaults at the end, so the new file lacks them.
+                Some(at) if line != "[defaults]" => {
+                    lines.extend(to.lines().nth(at).map(str::to_owned));
+                }
+                _ if key == "rack" => {}
+                _ if key != "quorum"
+                    && !key.starts_with('#')
+                    && line.contains(&format!("\"{old_host}:")) =>
+                {
+                    lines.push(
+                        line.replace(&format!("\"{old_host}:"), &format!("\"{}:", self.host)),
+                    );
+                }
+                _ => lines.push(line.to_owned()),
+            }
+        }
+        lines.splice(
+            1..1,
+            self.rack.as_deref().map(|it| format!("rack = {}", toml::Value::from(it))),
+        );
+        let derived = lines.join("\n") + "\n";
+        let (new, wanted) = (parse(&derived)?, parse(&to)?);
+        match ["id", "advertise", "dir"].iter().find(|key| new.get(**key) != wanted.get(**key)) {
+            Some(key) => Err(format!("the line with '{key}' is not as 'cluster init' wrote it")),
+            None => Ok(derived),
+        }
+    }
 }
 
 pub(super) fn rotate(args: &RotateArgs, out: &mut dyn Write) -> Result<(), CliError> {
@@ -227,6 +345,10 @@ impl InitArgs {
         let [clients, native, coordinator, metrics] =
             [CLIENT_PORT, NATIVE_PORT, COORDINATOR_PORT, METRICS_PORT]
                 .map(|port| self.address(public, port));
+        let [console, registry] =
+            [CONSOLE_PORT, REGISTRY_PORT].map(|port| self.address(public, port));
+        let [own_clients, own_registry] =
+            [CLIENT_PORT, REGISTRY_PORT].map(|port| self.address(host, port));
         let advertise = self.address(host, KAFKA_PORT);
         let mut text = format!(
             r#"# Node {id}, on {host}. Written by 'corelog cluster init' for 'corelog server'.
@@ -245,7 +367,7 @@ admin = "{admin}"
 coordinator-admin = "{coordinator_admin}"
 
 authorization = "acl"
-super-users = ["User:admin"]
+super-users = ["User:admin", "User:registry"]
 
 [[listeners]]
 name = "CLIENTS"
@@ -262,6 +384,23 @@ protocol = "SASL_SSL"
 certificate = "server.pem"
 key = "server.key"
 
+[console]
+address = "{console}"
+certificate = "server.pem"
+key = "server.key"
+bootstrap = "{own_clients}"
+ca = "ca.pem"
+registry = "https://{own_registry}"
+
+[registry]
+address = "{registry}"
+certificate = "server.pem"
+key = "server.key"
+bootstrap = "{own_clients}"
+ca = "ca.pem"
+user = "registry"
+password-file = "registry.password"
+
 [members]
 ca = "members-ca.pem"
 certificate = "member.pem"
@@ -274,13 +413,19 @@ key = "member.key"
         }
         if id == 1 {
             text += "\n# Created when the cluster first starts.\n[users.admin]\npassword-file = \"admin.password\"\n";
+            text += "[users.registry]\npassword-file = \"registry.password\"\n";
         }
         text
     }
 }
 
 /// Writes the settings of Corelog's commands and of Java clients. Returns the path of the former.
-fn write_client_files(dir: &Path, bootstrap: &str, password: &str) -> Result<PathBuf, CliError> {
+fn write_client_files(
+    dir: &Path,
+    bootstrap: &str,
+    registry: &str,
+    password: &str,
+) -> Result<PathBuf, CliError> {
     let ca = std::path::absolute(dir.join("ca.pem"));
     let ca = ca.map_err(|error| CliError::File { path: dir.to_owned(), error })?;
     let properties = format!(
@@ -292,7 +437,7 @@ fn write_client_files(dir: &Path, bootstrap: &str, password: &str) -> Result<Pat
     write_secret(&dir.join("client.properties"), properties.as_bytes())?;
     let settings = format!(
         "bootstrap = \"{bootstrap}\"\nca = \"ca.pem\"\nuser = \"admin\"\n\
-         user-password-file = \"admin.password\"\n"
+         user-password-file = \"admin.password\"\nregistry = \"{registry}\"\n"
     );
     let path = dir.join("client.toml");
     write_secret(&path, settings.as_bytes()).map(|()| path)

@@ -4,9 +4,10 @@ use std::io::Write;
 use std::time::Duration;
 
 use client::{Admin, Cluster, QuorumMember};
+use serde_json::json;
 
 use crate::support::error::CliError;
-use crate::support::print::print_line;
+use crate::support::print::print_result;
 
 /// How long to wait for a quorum change, including a new coordinator's replication of the metadata
 /// log.
@@ -38,6 +39,7 @@ pub(crate) fn parse_endpoint(text: &str) -> Result<CoordinatorEndpoint, String> 
 pub(crate) async fn add(
     cluster: &Cluster,
     member: &CoordinatorEndpoint,
+    is_json: bool,
     out: &mut dyn Write,
 ) -> Result<(), CliError> {
     let admin = Admin::new(cluster);
@@ -49,13 +51,19 @@ pub(crate) async fn add(
             member.id, member.host, member.port
         )));
     }
-    print_line(out, &format!("coordinator {} is now a voter", member.id))
+    print_result(
+        out,
+        is_json,
+        &json!({ "id": member.id, "voter": true }),
+        &format!("coordinator {} is now a voter", member.id),
+    )
 }
 
 /// Removes the coordinator from the quorum and waits until it has left.
 pub(crate) async fn remove(
     cluster: &Cluster,
     id: i32,
+    is_json: bool,
     out: &mut dyn Write,
 ) -> Result<(), CliError> {
     let admin = Admin::new(cluster);
@@ -63,7 +71,12 @@ pub(crate) async fn remove(
     if !wait_for_quorum(cluster, &admin, |quorum| quorum.iter().all(|it| it.id != id)).await? {
         return Err(CliError::Unfinished(format!("coordinator {id} still belongs to the quorum")));
     }
-    print_line(out, &format!("coordinator {id} has left"))
+    print_result(
+        out,
+        is_json,
+        &json!({ "id": id, "voter": false }),
+        &format!("coordinator {id} has left"),
+    )
 }
 
 /// Polls the quorum until `condition` holds. Returns `false` on timeout.

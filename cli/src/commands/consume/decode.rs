@@ -3,21 +3,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal;
+use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
 use client::{Cluster, RecordView};
 use protocol::schema_id::{RecordPart, SchemaId};
 use runtime::{Nanos, World};
-use service_schemas::Schema;
+use service_schemas::limits::MAX_RECORD_STEPS;
+use service_schemas::{Deserializer, Reference, Schema, SchemaType};
 
 use super::ConsumeArgs;
-use crate::support::connect::cluster_config;
 use crate::support::error::CliError;
 use crate::support::output::{Decoded, Format, TemplatePart};
+use crate::support::profiles;
 use crate::support::registry_client::{
     RegistryClient, RegistryClientArgs, RegistryError, is_loopback,
 };
+use crate::support::settings::Settings;
 
 /// How long a failed lookup is remembered, and the minimum time between warnings.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
@@ -37,13 +40,65 @@ pub(super) struct DecodeArgs {
     /// Never decode keys and values.
     #[arg(long, conflicts_with = "decode")]
     no_decode: bool,
+    /// Print keys that have no schema id as JSON: text, hex, int16, int32, int64, float, double,
+    /// uuid, FILE.avsc, FILE.proto or FILE.proto:MESSAGE.
+    #[arg(long, value_name = "FORMAT", value_parser = deserializer, conflicts_with = "no_decode")]
+    key_format: Option<Deserializer>,
+    /// Like --key-format, for values.
+    #[arg(long, value_name = "FORMAT", value_parser = deserializer, conflicts_with = "no_decode")]
+    value_format: Option<Deserializer>,
     #[command(flatten)]
     registry: RegistryClientArgs,
 }
 
+fn deserializer(text: &str) -> Result<Deserializer, Box<dyn std::error::Error + Send + Sync>> {
+    let (file, message) = text
+        .rsplit_once(':')
+        .filter(|it| it.0.ends_with(".proto"))
+        .map_or((text, None), |it| (it.0, Some(it.1)));
+    let kind = match file.rsplit_once('.') {
+        Some((_, "avsc")) => SchemaType::Avro,
+        Some((_, "proto")) => SchemaType::Protobuf,
+        _ => {
+            return Deserializer::named(text).ok_or_else(|| {
+                format!("use {}, or an .avsc or .proto file", Deserializer::NAMES).into()
+            });
+        }
+    };
+    let (source, mut imports) = (std::fs::read_to_string(file)?, Vec::new());
+    read_imports(Path::new(file), &source, &mut BTreeSet::new(), &mut imports);
+    let references = Vec::from_iter(imports.iter().map(|(name, text)| Reference { name, text }));
+    Ok(Deserializer::with_schema(
+        Schema::parse_stored(kind, &source, &references)?.into(),
+        message,
+    )?)
+}
+
+/// Adds the Protobuf files that `source` imports, each after its own imports. They are searched in
+/// the directories of the path `main`; the parser reports those that are missing and not built in.
+fn read_imports(
+    main: &Path,
+    source: &str,
+    seen: &mut BTreeSet<String>,
+    files: &mut Vec<(String, String)>,
+) {
+    let statements = source.split([';', '\n']).filter_map(|it| it.trim().strip_prefix("import"));
+    for name in statements.filter_map(|it| it.split(['"', '\'']).nth(1)) {
+        if seen.insert(name.to_owned())
+            && let Some(text) =
+                main.ancestors().skip(1).find_map(|it| std::fs::read_to_string(it.join(name)).ok())
+        {
+            read_imports(main, &text, seen, files);
+            files.push((name.to_owned(), text));
+        }
+    }
+}
+
 pub(super) struct Decoder {
     world: World,
-    client: RegistryClient,
+    client: Option<RegistryClient>,
+    /// The chosen formats of keys and of values.
+    formats: [Option<Deserializer>; 2],
     /// Whether an unavailable registry ends the command.
     is_required: bool,
     prints_keys: bool,
@@ -64,22 +119,26 @@ struct Failures {
 impl Decoder {
     /// Returns a decoder if records are to be decoded. It connects when it first needs a schema.
     pub(super) fn new(args: &ConsumeArgs, cluster: &Cluster) -> Result<Option<Self>, CliError> {
-        let DecodeArgs { decode, no_decode, registry } = &args.decoding;
+        let DecodeArgs { decode, no_decode, key_format, value_format, registry } = &args.decoding;
         // The default registry has the right schemas only for a cluster on this machine. A pipe
         // gets the original bytes unless the user has named a registry.
-        let is_local_terminal = || {
-            let is_local = |it: &String| it.rsplit_once(':').is_some_and(|it| is_loopback(it.0));
-            std::io::stdout().is_terminal()
-                && cluster_config(&args.cluster).is_ok_and(|it| it.bootstrap.iter().all(is_local))
-        };
-        let by_default =
-            || args.format != Format::Raw && (registry.registry.is_some() || is_local_terminal());
-        if *no_decode || !(*decode || by_default()) {
+        let settings = Settings::of(&args.cluster)?;
+        let mut addresses = settings.bootstrap.iter().flat_map(|it| it.split(','));
+        let is_local = addresses.all(|it| it.rsplit_once(':').is_some_and(|it| is_loopback(it.0)));
+        let has_registry =
+            settings.registry.is_some() || is_local && profiles::selected(&args.cluster)?.is_none();
+        let by_default = args.format != Format::Raw
+            && (registry.registry.is_some() || has_registry && std::io::stdout().is_terminal());
+        let uses_registry = !no_decode && (*decode || by_default);
+        if !uses_registry && key_format.is_none() && value_format.is_none() {
             return Ok(None);
         }
         Ok(Some(Self {
             world: cluster.world().clone(),
-            client: RegistryClient::new(registry, &args.cluster)?,
+            client: uses_registry
+                .then(|| RegistryClient::new(registry, &args.cluster))
+                .transpose()?,
+            formats: [key_format.clone(), value_format.clone()],
             is_required: *decode,
             prints_keys: match &args.format {
                 Format::Value => args.key_separator.is_some(),
@@ -109,6 +168,12 @@ impl Decoder {
         data: Option<&[u8]>,
     ) -> Result<Option<String>, CliError> {
         let Some(data) = data else { return Ok(None) };
+        if let Some(format) = &self.formats[usize::from(part == RecordPart::Value)] {
+            return Ok(format
+                .decode(data, MAX_RECORD_STEPS)
+                .map_err(|error| self.warn(record, part, &error.to_string()))
+                .ok());
+        }
         let header = part.id_header(&record.headers);
         let Some((id, rest)) = SchemaId::split(header.unwrap_or(data)) else { return Ok(None) };
         if !self.schemas.contains_key(&id) {
@@ -135,8 +200,9 @@ impl Decoder {
         if failures.is_unavailable || failed.len() >= FAILURES_MAX || failed.contains(&id) {
             return Ok(());
         }
+        let Some(client) = self.client.clone() else { return Ok(()) };
         // Use another thread, so that a group member keeps sending heartbeats.
-        let (client, subject) = (self.client.clone(), format!("{}-{part}", record.topic));
+        let subject = format!("{}-{part}", record.topic);
         let found = self.world.blocking(move || client.schema(id, &subject)).await;
         match found.map_err(|panic| CliError::Runtime(panic.into()))? {
             Ok(schema) => {

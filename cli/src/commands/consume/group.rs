@@ -47,7 +47,7 @@ struct Run {
     admin: Admin,
     consumer: GroupConsumer,
     /// With `--exit`: the end offset of each non-empty partition when the command started.
-    ends: BTreeMap<i32, i64>,
+    ends: BTreeMap<client::NamedPartition, i64>,
     next_offset_check: Nanos,
 }
 
@@ -56,15 +56,15 @@ impl Run {
         let world = cluster.world().clone();
         let admin = Admin::new(cluster);
         let mut ends = BTreeMap::new();
-        if args.exit {
-            for partition in &cluster.topic(&args.topic).await?.partitions {
+        for topic in args.topics.iter().filter(|_| args.exit) {
+            for partition in &cluster.topic(topic).await?.partitions {
                 let offset = async |query| -> Result<i64, CliError> {
-                    let found = admin.list_offset(&args.topic, partition.index, query).await?;
+                    let found = admin.list_offset(topic, partition.index, query).await?;
                     Ok(found.offset.unwrap_or(0))
                 };
                 let end = offset(args.end()).await?;
                 if end > offset(OffsetQuery::Earliest).await? {
-                    ends.insert(partition.index, end);
+                    ends.insert((topic.clone(), partition.index), end);
                 }
             }
         }
@@ -74,7 +74,7 @@ impl Run {
             ..GroupConfig::default()
         };
         let decoder = Decoder::new(&args, cluster)?;
-        let consumer = GroupConsumer::join(cluster, &group, &[&args.topic], config).await?;
+        let consumer = GroupConsumer::join(cluster, &group, &args.topic_names(), config).await?;
         let output = Output::new(args, decoder, &world);
         Ok(Self { output, group, world, admin, consumer, ends, next_offset_check: Nanos::ZERO })
     }
@@ -90,7 +90,8 @@ impl Run {
     }
 
     async fn print(&mut self, fetched: &Fetched) -> Result<(), CliError> {
-        let end = self.ends.get(&fetched.partition()).copied();
+        self.output.args.note_transactions(fetched);
+        let end = self.ends.get(&(fetched.topic().to_owned(), fetched.partition())).copied();
         let Some(printed) = self.output.print(fetched.records(), end).await? else {
             return Ok(());
         };
@@ -110,8 +111,8 @@ impl Run {
             return Ok(false);
         }
         let mut others = self.ends.clone();
-        for (_, partition, position) in self.consumer.positions() {
-            let end = others.remove(&partition).unwrap_or(0);
+        for (topic, partition, position) in self.consumer.positions() {
+            let end = others.remove(&(topic.to_string(), partition)).unwrap_or(0);
             if position.is_none_or(|position| position < end) {
                 return Ok(false);
             }
@@ -124,12 +125,10 @@ impl Run {
         }
         self.next_offset_check = self.world.now() + OFFSET_CHECK_INTERVAL;
         let offsets = self.admin.group_offsets(&self.group).await?;
-        let is_read = |(partition, end): (&i32, &i64)| {
-            offsets.iter().any(|one| {
-                one.topic == self.output.args.topic
-                    && one.partition == *partition
-                    && one.offset >= *end
-            })
+        let is_read = |((topic, partition), end): (&client::NamedPartition, &i64)| {
+            offsets
+                .iter()
+                .any(|one| one.topic == *topic && one.partition == *partition && one.offset >= *end)
         };
         Ok(others.iter().all(is_read))
     }

@@ -31,7 +31,7 @@ pub(super) async fn run(
         ..ShareConfig::default()
     };
     let decoder = Decoder::new(&args, &cluster)?;
-    let consumer = ShareConsumer::join(&cluster, &group, &[&args.topic], config).await?;
+    let consumer = ShareConsumer::join(&cluster, &group, &args.topic_names(), config).await?;
     let mut output = Output::new(args, decoder, cluster.world());
     let outcome = read(&consumer, &mut output).await;
     output.finish(outcome, consumer.leave()).await

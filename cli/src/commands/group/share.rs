@@ -60,7 +60,7 @@ async fn progress(admin: &Admin, group: &str) -> Result<Vec<Progress>, CliError>
     let unread = behind.filter_map(|one| {
         Some(GroupOffset { topic: one.topic.clone(), partition: one.partition, offset: one.start? })
     });
-    let oldest = admin.oldest_unread(&unread.collect::<Vec<_>>()).await?;
+    let oldest = admin.oldest_unread(&unread.collect::<Vec<_>>()).await;
     let mut progress = Vec::with_capacity(offsets.len());
     for state in offsets {
         let end = admin.list_offset(&state.topic, state.partition, OffsetQuery::Latest).await;

@@ -2,11 +2,12 @@
 
 use std::io::Write;
 
+use inspect::causes::about_cause;
 use inspect::latency::{Incident, POLL_STAGE, RequestTrace};
 use protocol::ErrorCode;
 
 use crate::support::error::CliError;
-use crate::support::latency_summary::{about_cause, bar};
+use crate::support::latency_summary::bar;
 use crate::support::print::{new_table, print_line};
 use crate::support::reports::{human_ms, print_aligned, printable};
 use crate::support::size::{human_bytes, human_duration};

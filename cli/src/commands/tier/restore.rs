@@ -17,7 +17,7 @@ use serde_json::json;
 use super::{TierArgs, offsets_text};
 use crate::support::error::CliError;
 use crate::support::object_storage::read_backup_key;
-use crate::support::print::{new_table, print_line};
+use crate::support::print::{new_table, note, print_line};
 use crate::support::progress::Progress;
 
 /// Arguments of `corelog tier restore`.
@@ -59,14 +59,14 @@ pub(super) async fn run(
     let show = |event| match event {
         RestoreEvent::Waiting(wait) => {
             let seconds = wait.as_millis().div_ceil(1_000);
-            eprintln!("corelog: waiting {seconds} s to make sure that the old cluster has stopped");
+            note!("corelog: waiting {seconds} s to make sure that the old cluster has stopped");
         }
         RestoreEvent::Examined(done, total) => {
             let bar =
                 examining.get_or_init(|| Progress::steps("examining partitions", total as u64));
             if done == total { bar.clear() } else { bar.set_position(done as u64) }
         }
-        RestoreEvent::Retrying(error) => eprintln!("corelog: {error}; the leader tries again"),
+        RestoreEvent::Retrying(error) => note!("corelog: {error}; the leader tries again"),
         RestoreEvent::Recovering(left) => {
             let new = || (Progress::steps("loading partitions", left as u64), left);
             let (bar, total) = recovering.get_or_init(new);
@@ -83,7 +83,7 @@ pub(super) async fn run(
         }
         RestoreError::StillRunning(_) => CliError::Unfinished(error.to_string()),
     })?;
-    report.notes.iter().for_each(|note| eprintln!("corelog: {note}"));
+    report.notes.iter().for_each(|note| note!("corelog: {note}"));
     print_partitions(&report.partitions, args.common.json, out)?;
     print_line(out, &summary(&report, args))?;
     Ok(ExitCode::from(u8::from(!report.left_out.is_empty())))

@@ -9,7 +9,7 @@ use client::{Admin, ClientError, Cluster};
 use super::list::topic_bytes;
 use super::tiers;
 use crate::support::error::CliError;
-use crate::support::print::counted;
+use crate::support::print::{confirm, counted, note};
 use crate::support::size::human_bytes;
 
 /// How long to search for the groups that are reading the topics.
@@ -46,19 +46,13 @@ pub(super) async fn deletion(cluster: &Cluster, names: &[String]) -> Result<(), 
         for group in readers.get(name).into_iter().flatten() {
             details.push_str(&format!(", being read by group {group:?}"));
         }
-        eprintln!("topic {name}: {details}");
+        note!("topic {name}: {details}");
         existing.push(name.as_str());
     }
     if existing.is_empty() {
         return Ok(());
     }
-    eprint!("Delete {} with all records? [y/N] ", existing.join(", "));
-    let mut reply = String::new();
-    std::io::stdin().read_line(&mut reply).map_err(CliError::Stdin)?;
-    if matches!(reply.trim().to_lowercase().as_str(), "y" | "yes") {
-        return Ok(());
-    }
-    Err(CliError::Unfinished("nothing was deleted".to_owned()))
+    confirm(&format!("Delete {} with all records?", existing.join(", ")), "nothing was deleted")
 }
 
 /// Adds the groups with active members to `readers`, by the topics that are assigned to them.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures_util::stream::{self, StreamExt};
 use inspect::cluster::{
     BrokerStatus, ClusterQuery, ClusterReport, CoordinatorStatus, PartitionState,
 };
@@ -10,7 +11,7 @@ use metadata::image::in_sync_min;
 use protocol::error_code::ErrorCode;
 
 use crate::admin::cluster_configs::CORDONED_LOG_DIRS;
-use crate::admin::{Admin, ConfigEntry, QuorumMember};
+use crate::admin::{Admin, CONCURRENT_REQUESTS, ConfigEntry, QuorumMember};
 use crate::error::{ChannelError, ClientError};
 
 /// How long to wait for each broker, which itself waits up to 3 seconds for the coordinators.
@@ -75,17 +76,26 @@ impl Admin {
     /// Builds the report for Apache Kafka or an older release. This needs a controller, and reports
     /// every coordinator as up.
     async fn report_from_kafka_apis(&self) -> Result<ClusterReport, ClientError> {
-        let coordinator = |member: QuorumMember| CoordinatorStatus {
+        let coordinator = |member: QuorumMember, now_ms: i64| CoordinatorStatus {
             id: Some(member.id),
             address: String::new(),
             is_controller: member.is_leader,
             is_voter: member.is_voter,
-            is_up: true,
+            // Five times Kafka's default `controller.quorum.fetch.timeout.ms`.
+            is_up: member.is_leader || now_ms.saturating_sub(member.last_fetch_ms) < 10_000,
             down_for_ms: None,
             log_end_offset: Some(member.log_end_offset),
         };
-        let coordinators = self.describe_quorum().await?.into_iter().map(coordinator).collect();
-        let mut report = ClusterReport { coordinators, ..ClusterReport::default() };
+        let mut report = ClusterReport::default();
+        match self.describe_quorum().await {
+            Err(error) if is_unsupported(&error) => report.is_quorum_hidden = true,
+            members => {
+                // Kafka's observers are its brokers.
+                let voters = members?.into_iter().filter(|it| it.is_voter);
+                let now_ms = voters.clone().map(|it| it.last_fetch_ms).max().unwrap_or(-1);
+                report.coordinators.extend(voters.map(|it| coordinator(it, now_ms)));
+            }
+        }
         for broker in self.describe_cluster().await?.brokers {
             let configs = self.describe_cluster_configs(Some(broker.id)).await.unwrap_or_default();
             report.brokers.push(BrokerStatus {
@@ -100,8 +110,11 @@ impl Admin {
         report.brokers.sort_by_key(|it| it.id);
         let ongoing = self.list_reassignments().await?.into_iter();
         let added: BTreeMap<_, _> = ongoing.map(|it| (it.partition, it.adding.len())).collect();
-        for topic in self.describe_all_topics().await? {
-            let configs = self.describe_configs(topic.name()).await.unwrap_or_default();
+        let topics = stream::iter(self.describe_all_topics().await?);
+        let described = topics.map(async |it| (self.describe_configs(it.name()).await, it));
+        let mut described = described.buffered(CONCURRENT_REQUESTS);
+        while let Some((configs, topic)) = described.next().await {
+            let configs = configs.unwrap_or_default();
             let configured = value(&configs, "min.insync.replicas").and_then(|it| it.parse().ok());
             for view in &topic.partitions {
                 let adding = added.get(&(topic.name().to_owned(), view.index)).copied();

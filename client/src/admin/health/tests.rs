@@ -186,3 +186,17 @@ fn only_the_node_with_an_invalid_certificate_may_stop() {
     let is_destructive = |remedy: &str| remedy.contains("recover") || remedy.contains("remove");
     assert!(!health.problems.iter().any(|it| is_destructive(&it.remedy)), "{health:?}");
 }
+
+#[test]
+fn lost_quorum_counts_silent_brokers_and_names_user_topics_first() {
+    let brokers = report(&[1, 2, 3], &[1, 2, 3]).brokers;
+    let mut health =
+        ClusterHealth::new(ClusterReport { brokers, ..report(&[1], &[1, 2, 3]) }, &[1]);
+    let mut waiting = PartitionSet::default();
+    (0..50).for_each(|index| waiting.add(Some("__consumer_offsets"), index));
+    waiting.add(Some("orders"), 0);
+    health.check_writes(&waiting);
+    assert_eq!((health.is_stale(), health.brokers_down()), (true, vec![2, 3]));
+    assert_eq!(kinds(&health)[..2], ["no_controller", "writes_stopped"]);
+    assert!(health.problems[1].message.contains("down: orders:0, __consumer_offsets:0,"));
+}

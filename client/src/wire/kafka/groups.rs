@@ -9,10 +9,16 @@ use protocol::kafka::consumer_group_describe::{
 };
 use protocol::kafka::consumer_protocol::ConsumerProtocolAssignment;
 use protocol::kafka::delete_groups::DeleteGroupsRequest;
+use protocol::kafka::delete_share_group_offsets::{
+    DeleteShareGroupOffsetsRequest, DeleteShareTopic,
+};
 use protocol::kafka::describe_groups::{DescribeGroupsRequest, DescribedGroupMember};
 use protocol::kafka::list_groups::ListGroupsRequest;
 use protocol::kafka::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use protocol::kafka::offset_delete::{
+    OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
 use protocol::kafka::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestTopic, OffsetFetchResponsePartition,
@@ -25,6 +31,8 @@ use crate::admin::groups::{GroupKind, GroupListing, GroupMember, GroupOffset, Gr
 
 /// The protocol type of KIP-848 consumer groups.
 const CONSUMER: &str = "consumer";
+/// The memory for a classic group's assignments, which its leader chooses and no broker checks.
+const ASSIGNMENTS_BYTES_MAX: usize = 16 << 20;
 
 impl KafkaConnection {
     /// Lists the groups that this broker coordinates.
@@ -50,7 +58,7 @@ impl KafkaConnection {
         let found =
             found.ok_or_else(|| self.channel().malformed("the response contains no group"))?;
         // A group that is not a classic group may be of a newer type. Before version 6,
-        // DescribeGroups reports such a group as `ArchivingRange`.
+        // DescribeGroups reports such a group as `Dead`.
         let is_other =
             found.error_code == ErrorCode::GroupIdNotFound || found.group_state == "Dead";
         if is_other && self.shared.version(Api::ConsumerGroupDescribe).is_ok() {
@@ -64,9 +72,28 @@ impl KafkaConnection {
             if is_unknown(&found) && self.shared.version(Api::StreamsGroupDescribe).is_ok() {
                 found = self.describe_streams_group(group).await;
             }
-            return found;
+            // Kafka 3.x advertises ConsumerGroupDescribe even if the new protocol is disabled.
+            if !matches!(
+                found,
+                Err(ClientError::Rejected { code: ErrorCode::UnsupportedVersion, .. })
+            ) {
+                return found;
+            }
+        }
+        if is_other {
+            check_error_code(
+                ErrorCode::GroupIdNotFound,
+                Some(&format!("Group {group} not found.")),
+            )?;
         }
         check_error_code(found.error_code, found.error_message)?;
+        if found.members.iter().map(|it| decoded_bytes(it.member_assignment)).sum::<usize>()
+            > ASSIGNMENTS_BYTES_MAX
+        {
+            return Err(ClientError::Config(
+                "the group's assignment is too large to describe".to_owned(),
+            ));
+        }
         Ok(GroupView {
             id: group.to_owned(),
             kind: GroupKind::Classic,
@@ -171,6 +198,35 @@ impl KafkaConnection {
         let code = body.results.first().map_or(ErrorCode::None, |result| result.error_code);
         check_error_code(code, None)
     }
+
+    pub(crate) async fn delete_group_offsets(
+        &self,
+        group_id: &str,
+        name: &str,
+        partitions: &[i32],
+    ) -> Result<(), ClientError> {
+        let partitions = partitions
+            .iter()
+            .map(|&partition_index| OffsetDeleteRequestPartition { partition_index });
+        let topics = vec![OffsetDeleteRequestTopic { name, partitions: partitions.collect() }];
+        let reply = self.shared.call(&OffsetDeleteRequest { group_id, topics }).await?;
+        let body = self.shared.read(&reply, Reply::body)?;
+        check_error_code(body.error_code, None)?;
+        let mut results = body.topics.iter().flat_map(|it| &it.partitions);
+        results.try_for_each(|it| check_error_code(it.error_code, None))
+    }
+
+    pub(crate) async fn delete_share_offsets(
+        &self,
+        group_id: &str,
+        topic_name: &str,
+    ) -> Result<(), ClientError> {
+        let topics = vec![DeleteShareTopic { topic_name }];
+        let reply = self.shared.call(&DeleteShareGroupOffsetsRequest { group_id, topics }).await?;
+        let body = self.shared.read(&reply, Reply::body)?;
+        check_error_code(body.error_code, body.error_message)?;
+        body.responses.iter().try_for_each(|it| check_error_code(it.error_code, it.error_message))
+    }
 }
 
 /// Groups offsets by topic for an OffsetCommit request. Entries of the same topic must be adjacent.
@@ -220,6 +276,13 @@ pub(super) fn assigned_partitions(assignment: &MemberAssignment<'_>) -> Vec<(Str
     partitions.collect()
 }
 
+/// Estimates the memory for the result of [`decode_assignment`], and for looking up its topics.
+fn decoded_bytes(bytes: &[u8]) -> usize {
+    let topics =
+        ConsumerProtocolAssignment::read(bytes).into_iter().flat_map(|it| it.assigned_partitions);
+    topics.map(|it| 128 + it.partitions.len() * (64 + it.topic.len())).sum()
+}
+
 /// Decodes the partitions of a classic consumer's assignment.
 fn decode_assignment(bytes: &[u8]) -> Result<Vec<(String, i32)>, DecodeError> {
     let assignment = ConsumerProtocolAssignment::read(bytes)?;
@@ -238,6 +301,7 @@ mod tests {
         let two = b"\0\x01\0\0\0\x01\0\x01t\0\0\0\x02\0\0\0\x03\0\0\0\x05\xff\xff\xff\xff";
         let expected = [("t".to_owned(), 3), ("t".to_owned(), 5)];
         assert_eq!(decode_assignment(two).expect("an assignment"), expected);
+        assert_eq!(decoded_bytes(two), 128 + 2 * 65);
         for bad in [&b""[..], b"\0\x01\x7f\xff\xff\xff", b"\0\x01\0\0\0\x01\0\x09t"] {
             assert!(decode_assignment(bad).is_err(), "{bad:?}");
         }

@@ -44,6 +44,7 @@ impl KafkaConnection {
                 is_leader: member.replica_id == state.leader_id,
                 is_voter,
                 log_end_offset: member.log_end_offset,
+                last_fetch_ms: member.last_fetch_timestamp,
             })
             .collect())
     }

@@ -6,7 +6,7 @@ use axum::response::Response;
 use client::{ReassignmentGoal, ReassignmentStatus};
 use inspect::build::BuildQuery;
 use inspect::cluster::{BrokerStatus, CoordinatorStatus, PartitionSummary};
-use inspect::disk::{DiskQuery, DiskReport};
+use inspect::disk::DiskReport;
 use inspect::latency::{ShardBusy, SummaryQuery};
 use inspect::shards::{ShardStats, ShardsQuery};
 use serde::{Deserialize, Serialize};
@@ -37,6 +37,8 @@ struct BrokerRow {
     /// The registration, as `corelog cluster health --json` prints it.
     #[schema(value_type = Object)]
     status: BrokerStatus,
+    /// Whether the broker is not fenced, but did not respond.
+    is_unreachable: bool,
     /// The release; `null` if the broker did not respond.
     version: Option<String>,
     #[schema(value_type = Option<Object>)]
@@ -52,16 +54,19 @@ struct BrokerRow {
 #[utoipa::path(get, path = "/brokers", params(("tasks" = Option<bool>, Query)),
     responses((status = 200, body = BrokerList)))]
 pub(crate) async fn list_brokers(request: &Request) -> Result<Response> {
-    let cluster = request.admin.cluster_report().await?;
-    let mut builds = BTreeMap::from_iter(request.inspect(&BuildQuery {}).await?);
-    let mut disks = BTreeMap::from_iter(request.inspect(&DiskQuery {}).await?);
-    let mut shards = BTreeMap::from_iter(request.inspect(&ShardsQuery {}).await?);
-    let mut summaries = BTreeMap::new();
-    if request.flag("tasks")? {
-        summaries.extend(request.inspect(&SummaryQuery::default()).await?);
+    let cluster = request.identity.health().await?;
+    let (mut disks, mut builds, mut shards, mut summaries, mut formats) =
+        (cluster.disks.clone(), BTreeMap::new(), BTreeMap::new(), BTreeMap::new(), None);
+    if request.admin.has_inspect().await? {
+        builds.extend(request.inspect(&BuildQuery {}).await?);
+        shards.extend(request.inspect(&ShardsQuery {}).await?);
+        if request.flag("tasks")? {
+            summaries.extend(request.inspect(&SummaryQuery::default()).await?);
+        }
+        formats = request.optional("the format level", request.admin.formats().await).flatten();
     }
-    let formats = request.optional("the format level", request.admin.formats().await).flatten();
     let brokers = cluster.brokers.into_iter().map(|status| BrokerRow {
+        is_unreachable: cluster.unreachable_brokers.contains(&status.id),
         version: builds.remove(&status.id).map(|it| it.version),
         disk: disks.remove(&status.id),
         shards: shards.remove(&status.id).unwrap_or_default().shards,

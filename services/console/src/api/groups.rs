@@ -1,25 +1,23 @@
 //! Classic, consumer, share and streams groups: lag, members, rebalances and offset resets.
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
-use std::time::Duration;
 
 use axum::response::Response;
 use client::{
-    Admin, AuthorizedResource, GroupKind, GroupOffset, GroupView, OldestUnread, ResetTarget,
+    Admin, AuthorizedResource, GroupKind, GroupOffset, GroupView, LagFinding, OldestUnread,
+    ResetTarget,
 };
-use inspect::groups::{GroupsQuery, RebalancesQuery};
+use inspect::groups::{GroupSummary, GroupsQuery, RebalancesQuery};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Done, Setting, config_changes, settings};
 use crate::error::{Error, Result};
-use crate::records::cursor::OffsetRange;
-use crate::records::reader::{Entry, Reader, bounds};
+use crate::records::reader::bounds;
 use crate::request::{Int64, ListParams, Request, SortKey};
 
-/// A lag above this is assumed to contain a readable record.
-const MAX_UNREADABLE_OFFSETS: i64 = 1000;
+/// Without Inspect, each group takes several requests, so only a page of a longer list has its lag.
+const MAX_SUMMARIZED: usize = 500;
 /// Rows of a list whose small lag is checked for readable records.
 const MAX_CHECKED_ROWS: usize = 3;
 
@@ -39,6 +37,22 @@ pub(super) struct GroupRow {
     pub(super) lag_seconds: Option<f64>,
     /// Whether no readable record remains. Transaction markers can leave a lag above 0.
     pub(super) is_caught_up: bool,
+}
+
+impl GroupRow {
+    fn new(group: GroupSummary) -> Self {
+        let is_known = group.topics.iter().all(|it| it.unknown_partitions == 0);
+        Self {
+            lag: is_known.then(|| Int64(group.lag().try_into().unwrap_or(i64::MAX))),
+            lag_seconds: Some(group.lag_seconds()),
+            is_caught_up: is_known && group.lag() == 0,
+            members: Some(group.members),
+            topics: group.topics.into_iter().map(|it| it.topic).collect(),
+            group: group.id,
+            kind: group.kind,
+            state: group.state,
+        }
+    }
 }
 
 #[derive(Serialize, ToSchema)]
@@ -63,33 +77,26 @@ pub(super) async fn group_rows(request: &Request, topic: Option<&str>) -> Result
         if report.is_loading {
             request.warn(format!("Broker {broker} is still loading groups."));
         }
-        rows.extend(report.groups.into_iter().map(|group| {
-            let is_known = group.topics.iter().all(|it| it.unknown_partitions == 0);
-            GroupRow {
-                lag: Some(Int64(group.lag().try_into().unwrap_or(i64::MAX))),
-                lag_seconds: Some(group.lag_seconds()),
-                is_caught_up: is_known && group.lag() == 0,
-                members: Some(group.members),
-                topics: group.topics.into_iter().map(|it| it.topic).collect(),
-                group: group.id,
-                kind: group.kind,
-                state: group.state,
-            }
-        }));
+        rows.extend(report.groups.into_iter().map(GroupRow::new));
     }
     rows.sort_by(|a, b| a.group.cmp(&b.group));
     Ok(rows)
 }
 
-/// Lists the groups that the user may describe. Members and lag need `describe` on the cluster.
+/// Lists the groups that the user may describe. The time lag needs Corelog, and `describe` on the
+/// cluster.
 #[utoipa::path(get, path = "/groups", responses((status = 200, body = GroupList)),
     params(ListParams, ("type" = Option<String>, Query), ("topic" = Option<String>, Query)))]
 pub(crate) async fn list_groups(request: &Request) -> Result<Response> {
     let list = request.list()?;
-    let mut groups = if request.text("topic").is_some() || request.may_inspect().await? {
-        group_rows(request, request.text("topic")).await?
+    let (topic, may_inspect) = (request.text("topic"), request.may_inspect().await?);
+    let mut groups = if may_inspect {
+        request.admin.offline_groups_warning().await.inspect(|it| request.warn((*it).to_owned()));
+        group_rows(request, topic).await?
     } else {
-        let listed = request.admin.list_groups().await?.into_iter().map(|it| GroupRow {
+        let (listed, gaps) = request.admin.list_available_groups().await?;
+        gaps.into_iter().for_each(|it| request.warn(it));
+        let listed = listed.into_iter().map(|it| GroupRow {
             group: it.id,
             kind: it.kind.to_lowercase(),
             state: it.state,
@@ -103,13 +110,21 @@ pub(crate) async fn list_groups(request: &Request) -> Result<Response> {
     };
     let kind = request.text("type");
     groups.retain(|it| list.matches(&it.group) && kind.is_none_or(|kind| kind == it.kind));
+    let needs_all = topic.is_some() || request.text("sort").is_some_and(|it| !it.ends_with("name"));
+    if !may_inspect && needs_all {
+        add_lag(request, &mut groups).await;
+        groups.retain(|it| topic.is_none_or(|topic| it.topics.iter().any(|it| it == topic)));
+    }
     let total = list.page(&mut groups, &SORT_KEYS)?;
+    if !may_inspect && !needs_all {
+        add_lag(request, &mut groups).await;
+    }
     let small = groups.iter_mut().filter(|it| {
         it.lag.is_some_and(|lag| (1..=64).contains(&lag.0)) && it.lag_seconds >= Some(10.0)
     });
     for row in small.take(MAX_CHECKED_ROWS) {
         if let Ok(view) = request.admin.describe_group(&row.group).await
-            && let Ok(partitions) = partition_rows(request, &view).await
+            && let Ok((partitions, _)) = partition_rows(request, &view).await
             && partitions.iter().all(|it| it.is_caught_up)
         {
             (row.is_caught_up, row.lag_seconds) = (true, Some(0.0));
@@ -118,12 +133,31 @@ pub(crate) async fn list_groups(request: &Request) -> Result<Response> {
     request.reply(&GroupList { groups, total })
 }
 
+/// Completes rows with Kafka's APIs.
+async fn add_lag(request: &Request, rows: &mut [GroupRow]) {
+    if rows.len() > MAX_SUMMARIZED {
+        request.warn(format!(
+            "Only the first {MAX_SUMMARIZED} groups were examined; sort or filter by name."
+        ));
+    }
+    let ids = Vec::from_iter(rows.iter().take(MAX_SUMMARIZED).map(|it| it.group.as_str()));
+    for (summary, row) in request.admin.summarize_groups(&ids).await.into_iter().zip(rows) {
+        if let Some(summary) = request.optional("the lag of a group", summary) {
+            *row = GroupRow { lag_seconds: None, ..GroupRow::new(summary) };
+        }
+    }
+}
+
 #[derive(Serialize, ToSchema)]
 struct GroupDetail {
     group: GroupRow,
     /// The name of the assignor.
     assignor: String,
     partitions: Vec<GroupPartition>,
+    /// Why the group is behind, as `corelog group describe --json` prints it. While a cause is
+    /// `observing`, repeat the request after 12 s.
+    #[schema(value_type = Vec<Object>)]
+    causes: Vec<LagFinding>,
     members: Vec<MemberRow>,
     /// The last 20, newest first. Empty unless the user may describe the cluster.
     #[schema(value_type = Vec<Object>)]
@@ -176,15 +210,18 @@ impl GroupPartition {
     }
 }
 
+/// The lag in each partition, and its causes.
 pub(super) async fn partition_rows(
     request: &Request,
     group: &GroupView,
-) -> Result<Vec<GroupPartition>> {
+) -> Result<(Vec<GroupPartition>, Vec<LagFinding>)> {
     let (admin, now_ms) = (Admin::new(&request.identity.data), request.now_ms());
     if group.kind == GroupKind::Share {
-        return share_rows(&admin, &group.id, now_ms).await;
+        return Ok((share_rows(&admin, &group.id, now_ms).await?, Vec::new()));
     }
-    let lags = admin.group_lag(group).await?.into_iter().map(|it| {
+    let lags = admin.group_lag(group).await?;
+    let causes = request.diagnose(group, &lags).await?;
+    let rows = lags.into_iter().map(|it| {
         let row = GroupPartition {
             partition: it.partition,
             committed: it.committed.map(Int64),
@@ -195,36 +232,13 @@ pub(super) async fn partition_rows(
             topic: it.topic,
             ..GroupPartition::default()
         };
-        row.with_age(&it.oldest, now_ms)
+        let row = row.with_age(&it.oldest, now_ms);
+        GroupPartition {
+            is_caught_up: it.committed <= it.end && (row.is_caught_up || it.oldest.is_absent),
+            ..row
+        }
     });
-    let mut rows: Vec<_> = lags.collect();
-    for rows in rows.chunk_by_mut(|a, b| a.topic == b.topic) {
-        // Without permission to read the topic, the lag stays as Kafka reports it.
-        drop(mark_unreadable_lag(request, rows).await);
-    }
-    Ok(rows)
-}
-
-/// Marks the partitions of one topic whose lag has only transaction markers.
-async fn mark_unreadable_lag(request: &Request, rows: &mut [GroupPartition]) -> Result<()> {
-    let is_candidate = |row: &GroupPartition| {
-        let is_small = row.lag.is_some_and(|lag| (1..=MAX_UNREADABLE_OFFSETS).contains(&lag.0));
-        is_small && row.lag_seconds.is_none()
-    };
-    let Some(first) = rows.iter().find(|row| is_candidate(row)) else { return Ok(()) };
-    let reader = Reader::open(request, &first.topic, true).await?;
-    let budget = reader.budget(Duration::from_secs(1), 8 << 20);
-    for row in rows.iter_mut().filter(|row| is_candidate(row)) {
-        let (Some(start), Some(end)) = (row.committed, row.end) else { continue };
-        let range = OffsetRange { partition: row.partition, start: start.0, end: end.0 };
-        let mut is_readable = false;
-        let mut visit = |entry: &Entry<'_>| {
-            is_readable = entry.marker.is_none();
-            if is_readable { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-        };
-        row.is_caught_up = reader.read(range, budget, &mut visit).await? >= end.0 && !is_readable;
-    }
-    Ok(())
+    Ok((rows.collect(), causes))
 }
 
 async fn share_rows(admin: &Admin, group: &str, now_ms: i64) -> Result<Vec<GroupPartition>> {
@@ -232,7 +246,7 @@ async fn share_rows(admin: &Admin, group: &str, now_ms: i64) -> Result<Vec<Group
     let behind = offsets.iter().filter(|it| it.lag > Some(0)).filter_map(|it| {
         Some(GroupOffset { topic: it.topic.clone(), partition: it.partition, offset: it.start? })
     });
-    let oldest = admin.oldest_unread(&behind.collect::<Vec<_>>()).await.unwrap_or_default();
+    let oldest = admin.oldest_unread(&behind.collect::<Vec<_>>()).await;
     let mut rows = Vec::new();
     for offsets in offsets.chunk_by(|a, b| a.topic == b.topic) {
         let bounds = bounds(admin, &*admin.describe_topic(&offsets[0].topic).await?).await;
@@ -262,7 +276,7 @@ pub(crate) async fn get_group(request: &Request) -> Result<Response> {
     let view = admin.describe_group(id).await?;
     let operations = request.operations(AuthorizedResource::Group(id, view.kind)).await?;
     let partitions = request.optional("the lag", partition_rows(request, &view).await);
-    let (is_known, partitions) = (partitions.is_some(), partitions.unwrap_or_default());
+    let (is_known, (partitions, causes)) = (partitions.is_some(), partitions.unwrap_or_default());
     let (mut rebalances, mut configs) = (Vec::new(), Vec::new());
     if request.may_inspect().await? {
         for (_, report) in request.inspect(&RebalancesQuery { group: id.to_owned() }).await? {
@@ -282,9 +296,15 @@ pub(crate) async fn get_group(request: &Request) -> Result<Response> {
         state: view.state,
         members: Some(view.members.len()),
         topics,
-        lag: lag.map(Int64),
+        lag: lag
+            .filter(|_| {
+                view.kind == GroupKind::Share || partitions.iter().all(|it| it.end.is_some())
+            })
+            .map(Int64),
         lag_seconds: partitions.iter().filter_map(|it| it.lag_seconds).reduce(f64::max),
         is_caught_up: is_known
+            && causes.is_empty()
+            && partitions.iter().any(|it| it.committed.is_some())
             && partitions.iter().all(|it| it.is_caught_up || it.committed.is_none()),
     };
     let members = view.members.into_iter().map(|it| {
@@ -299,6 +319,7 @@ pub(crate) async fn get_group(request: &Request) -> Result<Response> {
     request.reply(&GroupDetail {
         group,
         assignor,
+        causes,
         partitions,
         members,
         rebalances,
@@ -319,13 +340,14 @@ struct AlterGroup {
     responses((status = 200, body = Done)))]
 pub(crate) async fn alter_group(request: &Request) -> Result<Response> {
     let AlterGroup { configs } = request.body()?;
-    request.admin.alter_group_configs(request.path(0), &config_changes(configs)).await?;
+    request.admin.alter_group_configs(request.path(0), &config_changes(configs)?).await?;
     request.done()
 }
 
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct ResetGroup {
+    /// A topic, or `*` for all in which the group has offsets.
     topic: String,
     /// The default is all partitions.
     #[serde(default)]
@@ -347,6 +369,7 @@ struct ResetPlan {
 
 #[derive(Serialize, ToSchema)]
 struct ResetPartition {
+    topic: String,
     partition: i32,
     current: Option<Int64>,
     new: Int64,
@@ -365,7 +388,7 @@ fn require_no_members(names: &[String]) -> Result<()> {
     Err(Error::new(409, format_args!("stop the group's {count} members first: {first}")))
 }
 
-/// Moves a group's offsets in one topic. The group must have no members.
+/// Moves a group's offsets. The group must have no members.
 #[utoipa::path(post, path = "/groups/{group}/reset", request_body = ResetGroup,
     responses((status = 200, body = ResetPlan)))]
 pub(crate) async fn reset_group(request: &Request) -> Result<Response> {
@@ -382,19 +405,30 @@ pub(crate) async fn reset_group(request: &Request) -> Result<Response> {
         }
     };
     let (admin, id) = (&request.admin, request.path(0));
-    let active_members = member_names(&admin.describe_group(id).await?);
-    let plan = admin.plan_offset_reset(id, &topic, &partitions, target).await?;
+    let view = admin.describe_group(id).await?;
+    let active_members = member_names(&view);
+    let topics = Vec::from_iter((topic != "*").then_some(topic));
+    let plans = admin.plan_offset_resets(id, &topics, &partitions, target).await?;
     if !dry_run {
         require_no_members(&active_members)?;
-        admin.apply_offset_reset(&plan).await?;
+        admin.apply_offset_resets(&plans).await?;
     }
-    let partitions = plan.partitions.iter().map(|it| ResetPartition {
+    let changes = plans.iter().flat_map(|plan| plan.partitions.iter().map(|it| (&plan.topic, it)));
+    let partitions = changes.map(|(topic, it)| ResetPartition {
+        topic: topic.clone(),
         partition: it.partition,
         current: it.current.map(Int64),
         new: Int64(it.new),
         end: Int64(it.end),
     });
     request.reply(&ResetPlan { partitions: partitions.collect(), active_members })
+}
+
+/// Deletes a group's offsets in one topic. No member may subscribe to the topic.
+#[utoipa::path(delete, path = "/groups/{group}/offsets/{topic}", responses((status = 200, body = Done)))]
+pub(crate) async fn delete_offsets(request: &Request) -> Result<Response> {
+    request.admin.delete_group_offsets(request.path(0), request.path(1)).await?;
+    request.done()
 }
 
 /// Deletes a group and its offsets. The group must have no members.

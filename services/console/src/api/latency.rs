@@ -198,7 +198,7 @@ pub(crate) async fn list_incidents(request: &Request) -> Result<Response> {
 }
 
 /// Returns an incident with its slowest requests and the events around them, as `corelog latency`
-/// prints it with `--json`, except that offsets are strings.
+/// prints it with `--json`, except that offsets are strings and `advice` is added.
 #[utoipa::path(get, path = "/latency/incidents/{incident}", responses((status = 200, body = Object)))]
 pub(crate) async fn get_incident(request: &Request) -> Result<Response> {
     let query =
@@ -208,5 +208,7 @@ pub(crate) async fn get_incident(request: &Request) -> Result<Response> {
     for trace in incident["slowest"].as_array_mut().into_iter().flatten() {
         trace["offset"] = trace["offset"].as_i64().map_or(Value::Null, |it| it.to_string().into());
     }
+    incident["advice"] =
+        inspect::causes::about_cause(incident["cause"].as_str().unwrap_or_default()).1.into();
     request.reply(&incident)
 }

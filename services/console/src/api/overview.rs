@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::response::Response;
+use inspect::cluster::is_internal_topic;
 use inspect::history::{HistoryPoint, HistoryQuery, HistorySubject};
 use inspect::latency::IncidentsQuery;
 use inspect::tiering::TieringQuery;
@@ -12,16 +13,17 @@ use runtime::Nanos;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::groups::{group_rows, partition_rows};
-use super::topics::is_internal;
+use super::groups::{GroupRow, group_rows, partition_rows};
 use super::transactions::open_transactions;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::request::Request;
 
 /// How long the problems that take many requests to find are reused.
 const SURVEY_LIFETIME: Duration = Duration::from_secs(10);
 /// The survey of a large cluster is expensive, so each topic extends its lifetime.
 const LIFETIME_PER_TOPIC: Duration = Duration::from_millis(5);
+/// A slow survey must not keep the cluster's health from the page.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(10);
 const BEHIND_SECONDS: f64 = 60.0;
 const EXPIRY_WARNING_MS: i64 = 3_600_000;
 const LONG_TRANSACTION_MS: i64 = 60_000;
@@ -55,7 +57,7 @@ impl Problem {
 #[derive(Clone, Default)]
 struct Survey {
     topics: usize,
-    groups: usize,
+    groups: Option<usize>,
     problems: Vec<Problem>,
 }
 
@@ -69,16 +71,18 @@ struct Overview {
     problems: Vec<Problem>,
     brokers: usize,
     brokers_up: usize,
-    /// Without internal topics.
-    topics: usize,
+    /// Whether no broker reaches a controller, so that the state may be out of date.
+    is_stale: bool,
+    /// Without internal topics; `null` if they could not be listed.
+    topics: Option<usize>,
     partitions: usize,
-    groups: usize,
+    groups: Option<usize>,
 }
 
 /// Returns the cluster's problems and size. Needs `describe` on the cluster.
 #[utoipa::path(get, path = "/overview", responses((status = 200, body = Overview)))]
 pub(crate) async fn get_overview(request: &Request) -> Result<Response> {
-    let health = request.admin.cluster_health().await?;
+    let health = request.identity.health().await?;
     let (cache, now) = (&request.identity.problems.0, request.console.world.now());
     // An empty cluster is cheap to survey, and its first topic should appear at once.
     let cached = cache.borrow().clone();
@@ -87,13 +91,25 @@ pub(crate) async fn get_overview(request: &Request) -> Result<Response> {
         now.since(*at) < lifetime && survey.topics > 0
     });
     let survey = match cached {
-        Some((_, survey)) => survey,
+        // Without a controller, most of the survey's requests would wait and fail.
+        _ if health.is_stale() => None,
+        Some((_, survey)) => Some(survey),
         None => {
-            let survey = survey(request).await?;
-            cache.replace(Some((now, survey.clone())));
+            let mut found = Survey::default();
+            let result =
+                request.console.world.timeout(SURVEY_TIMEOUT, survey(request, &mut found)).await;
+            let result =
+                result.unwrap_or_else(|_| Err(Error::new(503, "the brokers took too long")));
+            let is_complete = request.optional("the topics and groups", result).is_some();
+            let survey = Some(found).filter(|it| is_complete || it.topics > 0);
+            cache.replace(survey.clone().filter(|_| is_complete).map(|it| (now, it)));
             survey
         }
     };
+    let (brokers, down, is_stale) =
+        (health.broker_count(), health.brokers_down().len(), health.is_stale());
+    let (topics, groups) =
+        (survey.as_ref().map(|it| it.topics), survey.as_ref().and_then(|it| it.groups));
     let problems = health.problems.into_iter().map(|it| Problem {
         severity: it.severity.name(),
         kind: it.kind,
@@ -101,39 +117,63 @@ pub(crate) async fn get_overview(request: &Request) -> Result<Response> {
         remedy: it.remedy,
         subject: None,
     });
-    let mut problems: Vec<_> = problems.chain(survey.problems).collect();
+    let mut problems: Vec<_> = problems.chain(survey.unwrap_or_default().problems).collect();
     problems.sort_by_key(|it| (it.severity != "critical", it.severity != "warning"));
     request.reply(&Overview {
         problems,
-        brokers: health.brokers.len(),
-        brokers_up: health.brokers.iter().filter(|it| it.is_up).count(),
-        topics: survey.topics,
+        brokers,
+        brokers_up: brokers - down,
+        is_stale,
+        topics,
         partitions: health.partitions.total,
-        groups: survey.groups,
+        groups,
     })
 }
 
-async fn survey(request: &Request) -> Result<Survey> {
+async fn survey(request: &Request, survey: &mut Survey) -> Result<()> {
     let topics = request.admin.describe_all_topics().await?;
-    let topics = topics.iter().filter(|it| !is_internal(it.name())).count();
-    let mut survey = Survey { topics, ..Survey::default() };
-    request.optional("groups", survey_groups(request, &mut survey).await);
-    request.optional("transactions", survey_transactions(request, &mut survey).await);
-    request.optional("tiered storage", survey_tiers(request, &mut survey).await);
-    request.optional("latency incidents", survey_incidents(request, &mut survey).await);
-    Ok(survey)
+    survey.topics = topics.iter().filter(|it| !is_internal_topic(it.name())).count();
+    request.optional("transactions", survey_transactions(request, survey).await);
+    if !request.admin.has_inspect().await? {
+        survey.groups =
+            request.optional("groups", request.admin.list_groups().await).map(|it| it.len());
+        return Ok(());
+    }
+    request.optional("groups", survey_groups(request, survey).await);
+    request.optional("tiered storage", survey_tiers(request, survey).await);
+    request.optional("latency incidents", survey_incidents(request, survey).await);
+    Ok(())
 }
 
 async fn survey_groups(request: &Request, survey: &mut Survey) -> Result<()> {
+    let _permit = request.console.group_requests.acquire(request.limit_key(), 1).await;
     let mut groups = group_rows(request, None).await?;
-    survey.groups = groups.len();
-    groups.retain(|it| it.lag_seconds >= Some(BEHIND_SECONDS));
-    groups.sort_by_key(|it| std::cmp::Reverse(it.lag));
+    survey.groups = Some(groups.len());
+    // Sampling begins early, so that the cause is known when the group is reported.
+    groups.retain(|it| it.lag_seconds >= Some(BEHIND_SECONDS / 2.0));
+    let is_behind = |it: &GroupRow| it.lag_seconds >= Some(BEHIND_SECONDS);
+    groups.sort_by_key(|it| (!is_behind(it), std::cmp::Reverse(it.lag)));
     for group in groups.iter().take(MAX_OF_A_KIND) {
         let id = &group.group;
-        let mut rows = partition_rows(request, &request.admin.describe_group(id).await?).await?;
+        let detail =
+            async { partition_rows(request, &request.admin.describe_group(id).await?).await };
+        let Ok(Ok((mut rows, causes))) =
+            request.console.world.timeout(SURVEY_TIMEOUT / 5, detail).await
+        else {
+            let message = format!("Group {id} is at least a minute behind.");
+            survey
+                .problems
+                .extend(is_behind(group).then(|| Problem::new("group_behind", id, message, "")));
+            continue;
+        };
         rows.retain(|it| !it.is_caught_up);
-        let Some(first) = rows.first() else { continue };
+        let oldest = rows.iter().max_by_key(|it| it.lag_seconds.map(|it| it as u64));
+        let Some(first) = oldest.filter(|_| is_behind(group)) else { continue };
+        let cause = match causes.iter().find(|it| it.topic == first.topic).or(causes.first()) {
+            Some(it) => format!("{} {} {}", it.summary, it.evidence, it.remedy).trim().to_owned(),
+            None if group.members == Some(0) => "The group has no members.".to_owned(),
+            None => String::new(),
+        };
         let seconds = rows.iter().filter_map(|it| it.lag_seconds).reduce(f64::max);
         let behind = duration((seconds.or(group.lag_seconds).unwrap_or(0.0) * 1e3) as i64);
         let expiring = rows.iter().filter_map(|it| Some((it.expires_at_ms?, &it.topic))).min();
@@ -143,21 +183,23 @@ async fn survey_groups(request: &Request, survey: &mut Survey) -> Result<()> {
                 let when =
                     if left_ms > 0 { format!("in {}", duration(left_ms)) } else { "now".into() };
                 let message = format!("Group {id} can lose unread records of {topic} {when}.");
-                let remedy = "Raise the topic's retention.ms, or add consumers.";
+                let remedy = format!("Raise the topic's retention.ms. {cause}");
                 Problem {
                     severity: "critical",
-                    ..Problem::new("group_expiring", id, message, remedy)
+                    ..Problem::new("group_expiring", id, message, remedy.trim())
                 }
             }
             None => {
                 let message = format!("Group {id} is {behind} behind in {}.", first.topic);
-                let remedy = match group.members {
-                    Some(0) => "It has no members. Start its consumers, or delete it.",
-                    _ => "Its members have not kept up with the producers.",
-                };
-                Problem::new("group_behind", id, message, remedy)
+                Problem::new("group_behind", id, message, &cause)
             }
         });
+    }
+    let more = groups.iter().skip(MAX_OF_A_KIND).filter(|it| is_behind(it)).count();
+    if more > 0 {
+        let subject = if more == 1 { "group is" } else { "groups are" };
+        let message = format!("{more} more {subject} at least a minute behind.");
+        survey.problems.push(Problem::new("more_groups_behind", "", message, ""));
     }
     Ok(())
 }

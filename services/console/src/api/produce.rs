@@ -3,23 +3,20 @@
 use std::time::Duration;
 
 use axum::response::Response;
-use client::{Header, Producer, ProducerConfig, Receipt, Record};
-use protocol::schema_id::{RecordPart, SchemaId};
+use client::{DeadLetter, Header, Producer, ProducerConfig, Receipt, Record};
+use protocol::schema_id::RecordPart;
 use serde::de::{self, IgnoredAny, MapAccess, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::ToSchema;
 
-use super::subjects::escape;
 use crate::error::{Error, Result};
 use crate::records::reader::{Entry, Reader};
-use crate::registry::RegistryRequest;
 use crate::request::{Int64, Request};
 
 const MAX_PRODUCED: usize = 10_000;
 const MAX_COPIED: usize = 500;
 /// Bytes of records in one copy or redrive. They are all read before the first is written.
 const MAX_COPIED_BYTES: usize = 64 << 20;
-const DLQ_HEADER_PREFIX: &str = "__dlq.errors.";
 
 /// Bytes, as UTF-8 text or in base64.
 #[derive(Serialize, ToSchema)]
@@ -155,36 +152,27 @@ impl Outgoing {
         })
     }
 
-    /// The original of a DLQ record. The broker appends its headers after the original ones.
-    /// Also returns the offset that the headers name.
-    fn redrive(entry: &Entry<'_>) -> Result<(Self, Option<i64>)> {
-        let field = |name: &str| {
-            let name = format!("{DLQ_HEADER_PREFIX}{name}");
-            let header = entry.record.headers.iter().filter(|it| it.key == name.as_bytes()).last();
-            str::from_utf8(header?.value?).ok()
-        };
-        let topic = field("topic").ok_or_else(|| Error::invalid("not a dead letter"))?;
-        let mut record = Self::copy(entry, topic)?;
-        if record.value.is_none() {
-            return Err(Error::invalid("the dead letter has no copy of the value"));
-        }
-        record.partition = field("partition").and_then(|it| it.parse().ok());
-        record.headers.retain(|header| !header.0.starts_with(DLQ_HEADER_PREFIX.as_bytes()));
-        Ok((record, field("offset").and_then(|it| it.parse().ok())))
+    /// The original of a DLQ record.
+    fn redrive(entry: &Entry<'_>) -> Result<(Self, DeadLetter)> {
+        entry.check_size()?;
+        let record = &entry.record;
+        let parsed =
+            DeadLetter::parse(record.key, record.value, &record.headers).map_err(Error::invalid)?;
+        let DeadLetter { topic, partition, key, value, headers, .. } = parsed.clone();
+        Ok((
+            Self { topic, partition: Some(partition), timestamp_ms: None, key, value, headers },
+            parsed,
+        ))
     }
 
-    /// Checks that the destination holds this record at `offset`. Any producer of the dead-letter
-    /// queue can set the headers, and could otherwise write to any topic of the operator.
-    async fn check_original(&self, request: &Request, offset: Option<i64>) -> Result<()> {
-        let (partition, offset) =
-            self.partition.zip(offset).ok_or_else(|| Error::invalid("not a dead letter"))?;
-        let is_same = |entry: &Entry<'_>| {
-            let headers = entry.record.headers.iter().map(|it| (it.key, it.value));
-            let headers = headers.filter(|it| !it.0.starts_with(DLQ_HEADER_PREFIX.as_bytes()));
-            entry.transaction.is_none_or(|state| state == "committed")
-                && (entry.record.key, entry.record.value)
-                    == (self.key.as_deref(), self.value.as_deref())
-                && headers.eq(self.headers.iter().map(|(key, value)| (&key[..], value.as_deref())))
+    /// Checks that the destination holds this record. Any producer of the dead-letter queue can set
+    /// the headers, and could otherwise write to any topic of the operator.
+    async fn check_original(&self, request: &Request, copy: &DeadLetter) -> Result<()> {
+        let DeadLetter { partition, offset, .. } = *copy;
+        let is_same = |Entry { transaction, record, marker, .. }: &Entry<'_>| {
+            marker.is_none()
+                && transaction.is_none_or(|state| state == "committed")
+                && copy.is_copy_of(record.key, record.value, &record.headers)
         };
         let reader = Reader::open(request, &self.topic, true).await;
         let found = async { reader?.one(partition, offset, &is_same).await }.await;
@@ -319,10 +307,7 @@ async fn encode(
     subject: &str,
 ) -> Result<Vec<Result<Outgoing>>> {
     request.acquire_reader_permit().await?;
-    let path = format!("/subjects/{}/versions/latest", escape(subject));
-    let id = request.registry(RegistryRequest::Get(path)).await?["id"].as_i64();
-    let id = id.and_then(|id| i32::try_from(id).ok()).unwrap_or(0);
-    let (schema, _) = request.fetch_schema(subject, SchemaId::Number(id)).await?;
+    let (schema, id) = request.latest_schema(subject).await?;
     let check_cancellation = request.cancellation_check();
     let work = move || {
         let mut bytes = 0;
@@ -356,7 +341,8 @@ struct RecordPosition {
 struct CopyRecords {
     /// At most 500.
     records: Vec<RecordPosition>,
-    /// The destination topic. A redrive takes it from each record instead.
+    /// The destination topic. A redrive skips the dead letters of other topics. Only its dry run
+    /// may omit this.
     to: Option<String>,
     /// Only reports what would be written.
     #[serde(default)]
@@ -375,19 +361,29 @@ pub(crate) async fn copy_records(request: &Request) -> Result<Response> {
 }
 
 /// Writes dead letters to their original topic and partition again, without the `__dlq.` headers.
-/// Every group of that topic gets the records again. A dead letter without a value is skipped, and
-/// so is one whose original record cannot be read or differs from it.
+/// Every group of that topic gets the records again. A dead letter is skipped if its original
+/// cannot be read, differs from it, is in a compacted topic, or is that of an earlier one.
 #[utoipa::path(post, path = "/topics/{topic}/redrive", request_body = CopyRecords,
     responses((status = 200, body = Written)))]
 pub(crate) async fn redrive_records(request: &Request) -> Result<Response> {
     let body: CopyRecords = request.body()?;
-    if body.to.is_some() {
-        return Err(Error::invalid("omit to; each dead letter names its destination"));
+    if body.to.is_none() && !body.dry_run {
+        return Err(Error::invalid("set to, the topic of the original records"));
     }
-    let mut records = Vec::new();
+    let (mut records, mut filter) = (Vec::new(), client::RedriveFilter::default());
     for record in read(request, &body, &Outgoing::redrive).await? {
-        records.push(match record {
-            Ok((record, offset)) => record.check_original(request, offset).await.map(|()| record),
+        let checked = async {
+            let (record, copy) = record?;
+            if body.to.as_ref().is_some_and(|it| *it != copy.topic) {
+                return Err(Error::invalid("it belongs to another topic"));
+            }
+            record.check_original(request, &copy).await.map(|()| (record, copy))
+        };
+        records.push(match checked.await {
+            Ok((record, copy)) => filter
+                .reason_to_skip(&request.admin, &copy)
+                .await?
+                .map_or(Ok(record), |it| Err(Error::invalid(it))),
             Err(error) => Err(error),
         });
     }

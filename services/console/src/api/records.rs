@@ -4,13 +4,14 @@ use std::ops::ControlFlow;
 
 use axum::http::HeaderValue;
 use axum::response::Response;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::download;
 use crate::error::{Error, Result};
 use crate::records::cursor::{self, OffsetRange};
 use crate::records::filter::Filter;
+use crate::records::formats::{self, Formats};
 use crate::records::reader::{Entry, Reader, Visitor};
 use crate::records::scan::{self, SCAN_BYTES, SCAN_TIME, Selection};
 use crate::records::view::{ExportedRecord, RecordRow, View};
@@ -52,7 +53,7 @@ fn next_cursor(ranges: &[OffsetRange]) -> Option<String> {
 /// Lists or searches records. A search reads about 64 MiB or for about a second, so a page can be
 /// short or empty and still have a cursor.
 #[utoipa::path(get, path = "/topics/{topic}/records", responses((status = 200, body = RecordPage)),
-    params(Selection, Filter, ("limit" = Option<u32>, Query, minimum = 1, maximum = 500)))]
+    params(Selection, Filter, Formats, ("limit" = Option<u32>, Query, minimum = 1, maximum = 500)))]
 pub(crate) async fn list_records(request: &Request) -> Result<Response> {
     let selection = Selection::parse(request);
     let limit = request.parameter("limit")?.unwrap_or(50);
@@ -131,7 +132,7 @@ struct RecordCount {
 }
 
 /// Counts records exactly, by reading them.
-#[utoipa::path(get, path = "/topics/{topic}/count", params(Selection, Filter),
+#[utoipa::path(get, path = "/topics/{topic}/count", params(Selection, Filter, Formats),
     responses((status = 200, body = RecordCount)))]
 pub(crate) async fn count_records(request: &Request) -> Result<Response> {
     let selection = Selection::parse(request);
@@ -149,8 +150,9 @@ pub(crate) async fn count_records(request: &Request) -> Result<Response> {
 }
 
 /// Exports about 8 MiB of records as JSON lines that keep every byte. If more remain, the header
-/// `Corelog-Cursor` has the value of `cursor` for the next call.
-#[utoipa::path(get, path = "/topics/{topic}/export", params(Selection, Filter),
+/// `Corelog-Cursor` has the value of `cursor` for the next call. `Corelog-Undecoded` counts the
+/// keys and values that the search could not decode.
+#[utoipa::path(get, path = "/topics/{topic}/export", params(Selection, Filter, Formats),
     responses((status = 200, content_type = "application/octet-stream")))]
 pub(crate) async fn export_records(request: &Request) -> Result<Response> {
     let selection = Selection::parse(request);
@@ -185,6 +187,7 @@ pub(crate) async fn export_records(request: &Request) -> Result<Response> {
         lines
     };
     let mut response = download(&format!("{topic}.jsonl"), request.blocking(write).await?);
+    response.headers_mut().insert("corelog-undecoded", reader.undecodable.get().into());
     if let Some(Ok(cursor)) = next_cursor(&ranges).map(HeaderValue::try_from) {
         response.headers_mut().insert("corelog-cursor", cursor);
     }
@@ -194,7 +197,7 @@ pub(crate) async fn export_records(request: &Request) -> Result<Response> {
 /// Returns one record, with up to 64 KiB of its value.
 #[utoipa::path(get, path = "/topics/{topic}/records/{partition}/{offset}",
     responses((status = 200, body = RecordRow)),
-    params(("partition" = i32, Path), ("offset" = i64, Path),
+    params(("partition" = i32, Path), ("offset" = i64, Path), Formats,
         ("view" = Option<String>, Query, pattern = "^(decoded|compact|text|hex)$"),
         ("start" = Option<u32>, Query, description = "The `next` of the previous piece.")))]
 pub(crate) async fn get_record(request: &Request) -> Result<Response> {
@@ -232,4 +235,32 @@ pub(crate) async fn download_record(request: &Request) -> Result<Response> {
     let bytes = bytes.ok_or_else(|| Error::new(404, format_args!("the {part} is null")))?;
     request.audit_read("export", topic);
     Ok(download(&format!("{topic}-{partition}-{offset}.{part}"), bytes))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct SchemaFile {
+    /// The text of an `.avsc` or `.proto` file.
+    schema: String,
+    /// `AVRO` or `PROTOBUF`.
+    schema_type: String,
+    /// The Protobuf message. The default is the first.
+    message: Option<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct UploadedFormat {
+    /// Pass it as `key_format` or `value_format`. The same file always has the same name.
+    format: String,
+}
+
+/// Makes a schema available to this session for a minute, for records without a schema id. Later
+/// requests that use it fail with 410 until it is uploaded again.
+#[utoipa::path(post, path = "/formats", request_body = SchemaFile,
+    responses((status = 200, body = UploadedFormat)))]
+pub(crate) async fn upload_schema(request: &Request) -> Result<Response> {
+    let SchemaFile { schema, schema_type, message } = request.body()?;
+    let kind = schema_type.parse().map_err(Error::invalid)?;
+    request
+        .reply(&UploadedFormat { format: formats::upload(request, kind, schema, message).await? })
 }

@@ -30,18 +30,24 @@ struct SessionInfo {
     bootstrap: Option<String>,
     /// What the user may do on the cluster.
     operations: Vec<&'static str>,
-    /// The registered brokers that are down. Empty unless the user may describe the cluster.
+    /// The brokers that are down or do not respond. Empty unless the user may describe the cluster.
     brokers_down: Vec<i32>,
+    /// Whether no broker reaches a controller, so that any page may be out of date.
+    is_stale: bool,
+    /// False for Apache Kafka, which reports no traffic, clients or latency.
+    is_corelog: bool,
+    /// The profile of the cluster, if `corelog console` was started with one.
+    profile: Option<String>,
 }
 
 /// Returns the current user and the console's settings.
 #[utoipa::path(get, path = "/session", responses((status = 200, body = SessionInfo)))]
 pub(crate) async fn get_session(request: &Request) -> Result<Response> {
     let operations = request.operations(AuthorizedResource::Cluster).await?;
-    let mut brokers_down = Vec::new();
-    if operations.contains(&"describe") {
-        let report = request.admin.cluster_report().await.unwrap_or_default();
-        brokers_down.extend(report.brokers.iter().filter(|it| !it.is_up).map(|it| it.id));
+    let (is_corelog, mut health) = (request.admin.has_inspect().await?, None);
+    // With Kafka's APIs, the check takes a request for each topic.
+    if is_corelog && operations.contains(&"describe") {
+        health = request.identity.health().await.ok();
     }
     let (config, cluster) = (&request.console.config, request.identity.queries.view());
     let own = cluster.brokers.iter().find(|it| it.id == config.broker_id);
@@ -54,8 +60,29 @@ pub(crate) async fn get_session(request: &Request) -> Result<Response> {
         bootstrap: own.or(cluster.brokers.first()).map(client::Broker::address),
         cluster_id: cluster.cluster_id,
         operations,
-        brokers_down,
+        brokers_down: health.as_ref().map(client::ClusterHealth::brokers_down).unwrap_or_default(),
+        is_stale: health.is_some_and(|it| it.is_stale()),
+        is_corelog,
+        profile: Some(config.name.clone()).filter(|it| !it.is_empty()),
     })
+}
+
+#[derive(Serialize, ToSchema)]
+struct ClusterList {
+    /// Each is served below `/clusters/NAME/`.
+    names: Vec<String>,
+    current: String,
+}
+
+/// Lists the clusters of this console. It needs no sign-in and no reachable broker.
+#[utoipa::path(get, path = "/clusters", responses((status = 200, body = ClusterList)))]
+pub(crate) fn list_clusters(console: &Console) -> Response {
+    let mut list = serde_json::json!(ClusterList {
+        names: console.names.clone(),
+        current: console.config.name.clone()
+    });
+    list["warnings"] = serde_json::json!([]);
+    json_response(list.to_string())
 }
 
 #[derive(Deserialize, ToSchema)]

@@ -10,13 +10,13 @@ use utoipa::ToSchema;
 use super::Done;
 use crate::error::{Error, Result};
 use crate::records::json::{indent, is_json};
-use crate::registry::RegistryRequest::{Delete, Get, Post};
+use crate::registry::RegistryRequest::{Delete, Get, Post, Put};
 use crate::request::{ListParams, Request};
 
 /// A longer page has only names, because the rest takes one request for each row.
 const MAX_DESCRIBED_ROWS: usize = 100;
 
-pub(super) fn escape(subject: &str) -> String {
+pub(crate) fn escape(subject: &str) -> String {
     utf8_percent_encode(subject, NON_ALPHANUMERIC).to_string()
 }
 
@@ -167,5 +167,41 @@ pub(crate) async fn register_version(request: &Request) -> Result<Response> {
 #[utoipa::path(delete, path = "/subjects/{subject}", responses((status = 200, body = Done)))]
 pub(crate) async fn delete_subject(request: &Request) -> Result<Response> {
     request.registry(Delete(format!("/subjects/{}", escape(request.path(0))))).await?;
+    request.done()
+}
+
+#[derive(Serialize, ToSchema)]
+struct SampleRecord {
+    /// Indented JSON with placeholder values.
+    text: String,
+}
+
+/// Returns a sample record for the latest schema of a subject.
+#[utoipa::path(get, path = "/subjects/{subject}/sample", responses((status = 200, body = SampleRecord)))]
+pub(crate) async fn get_sample(request: &Request) -> Result<Response> {
+    request.acquire_reader_permit().await?;
+    let (schema, _) = request.latest_schema(request.path(0)).await?;
+    let text = request.blocking(move || schema.sample(None).map(|it| indent(&it))).await?;
+    request.reply(&SampleRecord { text: text.map_err(|error| Error::new(422, error))? })
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct NewCompatibility {
+    /// Such as `BACKWARD`, `FULL_TRANSITIVE` or `NONE`.
+    level: String,
+}
+
+/// Sets the compatibility level of a subject.
+#[utoipa::path(put, path = "/subjects/{subject}/compatibility", request_body = NewCompatibility,
+    responses((status = 200, body = Done)))]
+pub(crate) async fn set_compatibility(request: &Request) -> Result<Response> {
+    let NewCompatibility { level } = request.body()?;
+    request
+        .registry(Put(
+            format!("/config/{}", escape(request.path(0))),
+            json!({ "compatibility": level }),
+        ))
+        .await?;
     request.done()
 }

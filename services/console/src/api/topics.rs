@@ -6,6 +6,7 @@ use axum::response::Response;
 use client::{AuthorizedResource, NewTopic, TopicView};
 use futures_util::future::join_all;
 use inspect::clients::ClientsQuery;
+use inspect::cluster::is_internal_topic;
 use inspect::groups::GroupsQuery;
 use inspect::tiering::TieringQuery;
 use inspect::topics::{PartitionsQuery, TopicsQuery};
@@ -54,7 +55,7 @@ impl TopicRow {
         let short = led.iter().filter(|it| it.in_sync.len() < it.replicas.len());
         Self {
             name: view.name().to_owned(),
-            is_internal: is_internal(view.name()) || view.is_internal,
+            is_internal: is_internal_topic(view.name()) || view.is_internal,
             partitions: view.partitions.len(),
             replication_factor: view.partitions.first().map_or(0, |it| it.replicas.len()),
             offline_partitions: offline.len(),
@@ -62,10 +63,6 @@ impl TopicRow {
             ..Self::default()
         }
     }
-}
-
-pub(super) fn is_internal(topic: &str) -> bool {
-    topic.starts_with("__") || topic == "_schemas"
 }
 
 #[derive(Serialize, ToSchema)]
@@ -208,7 +205,7 @@ pub(crate) async fn get_topic(request: &Request) -> Result<Response> {
     let operations = request.operations(AuthorizedResource::Topic(name)).await?;
     let mut configs = Vec::new();
     if operations.contains(&"describe-configs") {
-        configs.extend(request.optional("settings", admin.describe_configs(name).await));
+        configs.extend(request.optional("settings", admin.describe_configs_in_detail(name).await));
     }
     let configs = configs.concat();
     let (mut rows, mut stats, mut tier) = ([TopicRow::new(&view)], BTreeMap::new(), None);
@@ -285,7 +282,10 @@ struct CreateTopic {
     responses((status = 200, body = Done)))]
 pub(crate) async fn create_topic(request: &Request) -> Result<Response> {
     let CreateTopic { name, partitions, replication_factor, configs, dry_run } = request.body()?;
-    let configs = configs.into_iter().collect();
+    let configs = configs
+        .into_iter()
+        .map(|(name, value)| client::config_value(&name, &value).map(|it| (name, it)));
+    let configs = configs.collect::<Result<_, _>>()?;
     let topic = NewTopic { name, partitions, replication_factor, configs, validate_only: dry_run };
     request.admin.create_topic(&topic).await?;
     request.done()
@@ -296,26 +296,41 @@ pub(crate) async fn create_topic(request: &Request) -> Result<Response> {
 struct AlterTopic {
     /// The new number of partitions. It must be larger than the current one.
     partitions: Option<i32>,
-    /// The settings to change. `null` restores the default.
+    /// The settings to change. `null` restores the default. A value may have a unit, as in `7d`.
     #[serde(default)]
     configs: BTreeMap<String, Option<String>>,
+    /// Changes nothing, and returns what the new settings would delete.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+struct TopicChange {
+    /// In a dry run: a sentence for each way in which records would be deleted.
+    deletions: Vec<String>,
 }
 
 /// Changes a topic's settings, or adds partitions.
 #[utoipa::path(patch, path = "/topics/{topic}", request_body = AlterTopic,
-    responses((status = 200, body = Done)))]
+    responses((status = 200, body = TopicChange)))]
 pub(crate) async fn alter_topic(request: &Request) -> Result<Response> {
-    let AlterTopic { partitions, configs } = request.body()?;
+    let AlterTopic { partitions, configs, dry_run } = request.body()?;
     if partitions.is_none() && configs.is_empty() {
         return Err(Error::invalid("set partitions, configs or both"));
     }
-    if !configs.is_empty() {
-        request.admin.alter_configs(request.path(0), &config_changes(configs)).await?;
+    let changes = config_changes(configs)?;
+    if dry_run {
+        return request.reply(&TopicChange {
+            deletions: request.admin.deletions_by(request.path(0), &changes, None).await?,
+        });
+    }
+    if !changes.is_empty() {
+        request.admin.alter_configs(request.path(0), &changes).await?;
     }
     if let Some(count) = partitions {
         request.admin.create_partitions(request.path(0), count).await?;
     }
-    request.done()
+    request.reply(&TopicChange { deletions: Vec::new() })
 }
 
 /// Deletes a topic.

@@ -15,10 +15,12 @@ use protocol::batch::records::{Record, Records};
 use protocol::batch::{CheckedBatch, RawBatch};
 use protocol::schema_id::{RecordPart, SchemaId};
 use runtime::Nanos;
-use service_schemas::{Schema, SchemaType};
+use service_schemas::limits::MAX_RECORD_STEPS;
+use service_schemas::{Deserializer, Schema, SchemaType};
 
 use super::cursor::OffsetRange;
 use super::filter::Filter;
+use super::formats::Formats;
 use crate::error::{Error, Result};
 use crate::registry::{MAX_CACHED_BYTES, SchemaLookup};
 use crate::request::Request;
@@ -70,10 +72,10 @@ pub(crate) struct Entry<'a> {
 /// The schemas of one request, by whether they are for keys, and by id.
 type Schemas = BTreeMap<(bool, SchemaId), Result<Arc<Schema>>>;
 
-/// A key or value that starts with a schema id.
+/// A key or value that starts with a schema id, or whose format the user has chosen.
 pub(crate) struct Decoded {
-    pub(crate) id: SchemaId,
-    /// `None` if the registry did not return the schema.
+    pub(crate) id: Option<SchemaId>,
+    /// `None` unless the registry returned the schema.
     pub(crate) schema_type: Option<SchemaType>,
     pub(crate) json: Result<String, String>,
 }
@@ -130,6 +132,9 @@ pub(crate) struct Reader<'a> {
     pub(crate) is_scan: bool,
     /// Whether schemas are fetched from the registry.
     pub(crate) decodes: bool,
+    formats: Formats,
+    /// The keys and values that the filter checked as stored, because they do not fit their format.
+    pub(crate) undecodable: Cell<u64>,
     /// Only the entries that match are visited.
     pub(crate) filter: Arc<Filter>,
     /// The size of the visited batches, decompressed.
@@ -166,6 +171,8 @@ impl<'a> Reader<'a> {
             shows_all,
             is_scan: false,
             decodes: false,
+            formats: Formats::parse(request)?,
+            undecodable: Cell::new(0),
             filter: Arc::default(),
             scanned_bytes: Cell::new(0),
             scanned_records: Cell::new(0),
@@ -331,30 +338,68 @@ impl<'a> Reader<'a> {
     }
 
     async fn decode(&self, record: &Record<'_>, part: RecordPart) -> Option<Decoded> {
-        let (id, pieces) = self.decodes.then(|| split(record, part))??;
-        let schema = match self.look_up(part, id).await? {
-            Ok(schema) => schema,
-            Err(error) => {
-                if matches!(error.status(), 422 | 500..) {
-                    self.note_undecoded(part, &error.0);
+        let data = if part == RecordPart::Key { record.key } else { record.value };
+        let data = data.filter(|_| self.decodes)?;
+        if let Some(format) = self.formats.of(part) {
+            return Some(Decoded {
+                id: None,
+                schema_type: None,
+                json: self.convert(format, part, data).await,
+            });
+        }
+        let (id, [indexes, body]) = split(record, part)?;
+        let (schema_type, json) = match self.look_up(part, id).await {
+            Some(Ok(schema)) => {
+                let schema_type = schema.schema_type();
+                (
+                    Some(schema_type),
+                    self.convert(&Deserializer::Schema(schema, indexes.to_vec()), part, body).await,
+                )
+            }
+            Some(Err(error)) => {
+                match error.status() {
+                    422 | 500.. => self.note_undecoded(part, &error.0),
+                    _ => self.note_undecodable(part),
                 }
-                return Some(Decoded { id, schema_type: None, json: Err(error.0.to_string()) });
+                (None, Err(error.0.to_string()))
+            }
+            None => {
+                self.note_undecodable(part);
+                return None;
             }
         };
-        let schema_type = Some(schema.schema_type());
-        let body = if let [[], body] = pieces { Cow::from(body) } else { pieces.concat().into() };
-        let json = match schema.decode_within(&body, INLINE_STEPS) {
+        Some(Decoded { id: Some(id), schema_type, json })
+    }
+
+    async fn convert(
+        &self,
+        format: &Deserializer,
+        part: RecordPart,
+        data: &[u8],
+    ) -> Result<String, String> {
+        let json = match format.decode(data, INLINE_STEPS) {
             Err(service_schemas::Error::LimitExceeded { limit: INLINE_STEPS, .. }) => {
-                let body = body.into_owned();
-                self.request.blocking(move || schema.decode(&body)).await.ok()?
+                let (format, data) = (format.clone(), data.to_vec());
+                self.request
+                    .blocking(move || format.decode(&data, MAX_RECORD_STEPS))
+                    .await
+                    .map_err(|it| it.0.to_string())?
             }
             json => json,
         };
         match &json {
-            Ok(_) | Err(service_schemas::Error::InvalidData { .. }) => {}
+            Ok(_) => {}
+            Err(service_schemas::Error::InvalidData { .. }) => self.note_undecodable(part),
             Err(error) => self.note_undecoded(part, error),
         }
-        Some(Decoded { id, schema_type, json: json.map_err(|error| error.to_string()) })
+        json.map_err(|error| error.to_string())
+    }
+
+    /// Warns if the filter needs a `part` whose schema is unknown, not accessible or does not fit.
+    fn note_undecodable(&self, part: RecordPart) {
+        if self.filter.reads(part) && self.undecodable.replace(self.undecodable.get() + 1) == 0 {
+            self.request.warn(format!("Matches may be missing, because some {part}s could not be decoded and were searched as stored."));
+        }
     }
 
     /// Warns once if the filter needs a `part` that may be valid but was not decoded.

@@ -60,7 +60,7 @@ struct Payload {
     /// The value of `start` that returns the next piece; `null` if this is the last.
     next: Option<usize>,
     schema_id: Option<String>,
-    /// Why data that starts with a schema id was not decoded.
+    /// Why data with a schema id or a chosen format was not decoded.
     decode_error: Option<String>,
 }
 
@@ -95,7 +95,7 @@ impl Piece {
 impl Payload {
     fn new(bytes: &[u8], decoded: Option<&Decoded>, piece: Piece) -> Self {
         let Piece { view, start, length, max_json_bytes } = piece;
-        let schema_id = decoded.as_ref().map(|it| match it.id {
+        let schema_id = decoded.and_then(|it| it.id).map(|id| match id {
             SchemaId::Number(id) => id.to_string(),
             SchemaId::Guid(guid) => hex(&guid),
         });
@@ -104,7 +104,10 @@ impl Payload {
         let decode_error = decoded.and_then(|it| it.err().cloned());
         let decoded = decoded.and_then(Result::ok);
         let decoded = decoded.filter(|_| matches!(view, View::Compact | View::Indented));
-        let stored = || str::from_utf8(bytes).ok().filter(|_| decode_error.is_none());
+        // Small integers and many Protobuf messages are valid UTF-8.
+        let is_binary = || view != View::Text && bytes.iter().take(DETAIL_BYTES).any(|it| *it < 7);
+        let stored =
+            || str::from_utf8(bytes).ok().filter(|_| decode_error.is_none() && !is_binary());
         let text = decoded.or_else(stored).filter(|_| view != View::Hex);
         let size = bytes.len();
         let Some(text) = text else {
@@ -117,7 +120,7 @@ impl Payload {
             && is_json(text);
         let format = match schema_type.filter(|_| decoded.is_some()) {
             Some(schema_type) => schema_type.as_str(),
-            None if is_structured => "json",
+            None if is_structured || decoded.is_some() => "json",
             None => "text",
         };
         let indented = (is_structured && view == View::Indented).then(|| indent(text));
@@ -151,7 +154,7 @@ impl RecordRow {
     fn new(entry: &Entry<'_>, piece: Piece, max_headers: usize) -> Self {
         let Entry { record, batch, marker, .. } = entry;
         let length = piece.length / 8;
-        let header_piece = Piece { view: View::Text, start: 0, length, max_json_bytes: length };
+        let header_piece = Piece { view: View::Compact, start: 0, length, max_json_bytes: length };
         let headers = record.headers.iter().take(max_headers).map(|header| RecordHeader {
             key: String::from_utf8_lossy(&header.key[..header.key.len().min(256)]).into_owned(),
             value: header.value.map(|value| Payload::new(value, None, header_piece)),

@@ -28,6 +28,7 @@ export type AlterGroup = {
 
 export type AlterTopic = {
   configs: Record<string, string | null>;
+  dry_run: boolean;
   partitions: number | null;
 };
 
@@ -46,6 +47,7 @@ export type BrokerList = {
 
 export type BrokerRow = {
   disk: any | null;
+  is_unreachable: boolean;
   shards: Array<any>;
   status: any;
   tasks: Array<any>;
@@ -78,6 +80,11 @@ export type ClientRow = {
   software: Array<string>;
   throttled_ms: number;
   user: string;
+};
+
+export type ClusterList = {
+  current: string;
+  names: Array<string>;
 };
 
 export type ConnectionList = {
@@ -129,6 +136,7 @@ export type Done = any;
 
 export type GroupDetail = {
   assignor: string;
+  causes: Array<any>;
   configs: Array<Setting>;
   group: GroupRow;
   members: Array<MemberRow>;
@@ -227,6 +235,10 @@ export type MemberRow = {
   partitions: Record<string, Array<number>>;
 };
 
+export type NewCompatibility = {
+  level: string;
+};
+
 export type NewHeader = {
   key: Data;
   value: Data | null;
@@ -256,10 +268,11 @@ export type NewSchema = {
 export type Overview = {
   brokers: number;
   brokers_up: number;
-  groups: number;
+  groups: number | null;
+  is_stale: boolean;
   partitions: number;
   problems: Array<Problem>;
-  topics: number;
+  topics: number | null;
 };
 
 export type PartitionMove = {
@@ -396,6 +409,7 @@ export type ResetPartition = {
   end: Int64;
   new: Int64;
   partition: number;
+  topic: string;
 };
 
 export type ResetPlan = {
@@ -406,6 +420,16 @@ export type ResetPlan = {
 export type RestoreTopic = {
   id: string | null;
   name: string | null;
+};
+
+export type SampleRecord = {
+  text: string;
+};
+
+export type SchemaFile = {
+  message: string | null;
+  schema: string;
+  schema_type: string;
 };
 
 export type SchemaVersion = {
@@ -420,14 +444,18 @@ export type SessionInfo = {
   brokers_down: Array<number>;
   cluster_id: string | null;
   has_registry: boolean;
+  is_corelog: boolean;
   is_read_only: boolean;
+  is_stale: boolean;
   operations: Array<string>;
   principal: string;
+  profile: string | null;
   requires_authentication: boolean;
   version: string;
 };
 
 export type Setting = {
+  description: string | null;
   is_read_only: boolean;
   name: string;
   source: string;
@@ -463,6 +491,10 @@ export type TierStatus = {
   remote_bytes: number;
   remote_segments: number;
   upload_lag_bytes: number;
+};
+
+export type TopicChange = {
+  deletions: Array<string>;
 };
 
 export type TopicDetail = {
@@ -510,6 +542,10 @@ export type TransactionRow = {
   producer_id: Int64;
   state: string;
   timeout_ms: number;
+};
+
+export type UploadedFormat = {
+  format: string;
 };
 
 export type UserList = {

@@ -31,16 +31,31 @@ export function path(parts: TemplateStringsArray, ...names: (string | number)[])
 /** Relative, so that the console works behind a path prefix. */
 export const apiUrl = (resource: string) => new URL(`api/v1${resource}`, document.baseURI).href;
 
+/** The schema files in use, by format. The server keeps one only briefly, and then needs it again. */
+export const schemaFiles = new Map<string, unknown>();
+
 /** A `body` that is a string is sent as it is. Rejects with an `ApiError`. */
-export async function send(method: string, resource: string, body?: unknown, signal?: AbortSignal) {
+export async function send(
+  method: string,
+  resource: string,
+  body?: unknown,
+  signal?: AbortSignal,
+  isRetry = false,
+): Promise<Response> {
   const headers = { "Content-Type": "application/json", "X-Requested-With": "corelog" };
   const text = typeof body === "string" ? body : JSON.stringify(body);
   const response = await fetch(apiUrl(resource), { method, headers, body: text, signal }).catch(
     () => {
-      throw new ApiError("The console's broker is not reachable.", 0);
+      throw new ApiError("The console's server is not reachable.", 0);
     },
   );
   if (response.ok) return response;
+  if (response.status === 410 && !isRetry) {
+    for (const format of new URL(apiUrl(resource)).searchParams.values()) {
+      if (schemaFiles.has(format)) await send("POST", "/formats", schemaFiles.get(format), signal);
+    }
+    return send(method, resource, body, signal, true);
+  }
   if (response.status === 401) dispatchEvent(new Event("signed-out"));
   const error = await response.json().catch(() => ({ message: `Status ${response.status}` }));
   throw new ApiError(error.message, response.status);

@@ -3,8 +3,8 @@
 import { type ComponentChildren, Fragment, render } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { call, refresh, usePoll } from "./api";
-import type { SessionInfo } from "./api-types";
-import { Field, useForm } from "./components/forms";
+import type { ClusterList, SessionInfo } from "./api-types";
+import { Field, Select, useForm } from "./components/forms";
 import { Icon, type IconName } from "./components/icon";
 import { Badge, Card, Empty, Loaded, NeedsDescribe, Notice, PageHeader } from "./components/layout";
 import { Palette } from "./components/palette";
@@ -31,6 +31,7 @@ interface Page {
   list: () => ComponentChildren;
   detail?: (props: { name: string }) => ComponentChildren;
   needsDescribe?: boolean;
+  needsCorelog?: boolean;
 }
 
 const PAGES: Page[] = [
@@ -40,9 +41,23 @@ const PAGES: Page[] = [
   { id: "schemas", title: "Schemas", list: Schemas, detail: Subject },
   { id: "groups", title: "Groups", section: "Applications", list: Groups, detail: Group },
   { id: "queues", title: "Queues", list: Queues, detail: Queue },
-  { id: "clients", title: "Clients", list: Clients, detail: Client, needsDescribe: true },
+  {
+    id: "clients",
+    title: "Clients",
+    list: Clients,
+    detail: Client,
+    needsDescribe: true,
+    needsCorelog: true,
+  },
   { id: "transactions", title: "Transactions", list: Transactions },
-  { id: "latency", title: "Latency", section: "Cluster", list: Latency, needsDescribe: true },
+  {
+    id: "latency",
+    title: "Latency",
+    section: "Cluster",
+    list: Latency,
+    needsDescribe: true,
+    needsCorelog: true,
+  },
   { id: "brokers", title: "Brokers", list: Brokers, detail: Broker, needsDescribe: true },
   { id: "access", title: "Access", list: Access },
 ];
@@ -61,6 +76,35 @@ const Brand = () => (
   </a>
 );
 
+function ClusterPicker() {
+  const list = usePoll<ClusterList>("/clusters", 0).data;
+  if (!list || list.names.length < 2) return null;
+  const root = location.pathname.replace(/(clusters\/[^/]+\/)?[^/]*$/, "");
+  return (
+    <div class="field cluster">
+      <Select
+        label="Cluster"
+        choices={list.names}
+        value={list.current}
+        set={(name) => location.assign(`${root}clusters/${name}/`)}
+      />
+    </div>
+  );
+}
+
+function NeedsCorelog({ title }: { title: string }) {
+  return (
+    <>
+      <PageHeader title={title} />
+      <Card>
+        <Empty icon="notice" title="This page needs Corelog brokers">
+          <p>Apache Kafka does not report this data to its clients.</p>
+        </Empty>
+      </Card>
+    </>
+  );
+}
+
 function Frame() {
   const session = useSession();
   const [id, name] = useRoute();
@@ -75,6 +119,8 @@ function Frame() {
   const page = PAGES.find((it) => it.id === (id || "overview"));
   const view = !page ? (
     <Unknown />
+  ) : page.needsCorelog && !session.is_corelog ? (
+    <NeedsCorelog title={page.title} />
   ) : name !== undefined && page.detail ? (
     <page.detail name={name} />
   ) : (
@@ -84,6 +130,7 @@ function Frame() {
     <>
       <aside class="sidebar">
         <Brand />
+        <ClusterPicker />
         <button class="find" onClick={() => setSearching(true)}>
           <Icon name="search" />
           Search<kbd>Ctrl K</kbd>
@@ -131,6 +178,11 @@ function Frame() {
         </footer>
       </aside>
       <main key={`${id}/${name}`}>
+        {session.is_stale && (
+          <Notice tone="critical">
+            <b>No broker reaches a controller.</b> Pages may be out of date, and changes fail.
+          </Notice>
+        )}
         {page?.needsDescribe ? <NeedsDescribe title={page.title}>{view}</NeedsDescribe> : view}
       </main>
       {isSearching && <Palette pages={PAGES} close={() => setSearching(false)} />}
@@ -180,9 +232,10 @@ function SignIn() {
     <main class="sign-in">
       <form class="card stack" onSubmit={submit}>
         <Brand />
+        <ClusterPicker />
         <div>
           <h1>Sign in</h1>
-          <p class="muted">Use the credentials of a SCRAM user of this cluster.</p>
+          <p class="muted">Use the name and password of a user of this cluster.</p>
         </div>
         <Field label="User" required {...bind("user")} />
         <Field label="Password" type="password" required {...bind("password")} />
@@ -204,7 +257,10 @@ function App() {
   if (!poll.data)
     return (
       <main class="sign-in">
-        <Loaded poll={poll}>{() => null}</Loaded>
+        <div class="stack">
+          <Loaded poll={poll}>{() => null}</Loaded>
+          {poll.error && <ClusterPicker />}
+        </div>
       </main>
     );
   return (

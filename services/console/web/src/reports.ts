@@ -129,6 +129,7 @@ export interface Incident {
   cause: string;
   victims: number;
   explanation: string;
+  advice: string;
   slowest: RequestTrace[];
   events: {
     track: string;
@@ -137,4 +138,14 @@ export interface Incident {
     duration_ms: number;
     bytes: number;
   }[];
+}
+
+export interface LagFinding {
+  cause: string;
+  summary: string;
+  evidence: string;
+  remedy: string;
+  topic: string;
+  partition: number;
+  partitions: number;
 }

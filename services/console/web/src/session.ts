@@ -6,7 +6,9 @@ import type { SessionInfo } from "./api-types";
 
 export const Session = createContext<SessionInfo>(null!);
 export const useSession = () => useContext(Session);
-export const useMayInspect = () => useSession().operations.includes("describe");
+export const useMayDescribe = () => useSession().operations.includes("describe");
+/** Whether the brokers report traffic, clients and latency to this user. */
+export const useMayInspect = () => [useMayDescribe(), useSession().is_corelog].every(Boolean);
 
 /** The sentence that names a missing permission, or `undefined` if the user has it. */
 export function lacks(operations: string[], operation: string, resource: string) {

@@ -5,7 +5,16 @@ import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { test } from "node:test";
-import { PAGES, eventually, kill, openPage, startCluster, startDev, visit } from "./harness.mjs";
+import {
+  PAGES,
+  eventually,
+  kill,
+  openPage,
+  startCluster,
+  startDev,
+  visit,
+  writeFile,
+} from "./harness.mjs";
 
 const dev = await startDev();
 const page = await openPage(dev.url);
@@ -67,7 +76,7 @@ test("watch a stopped group fall behind, reset it, and watch it drain", async ()
   await page.keyboard.type("billing");
   await page.getByRole("option", { name: "billing" }).waitFor();
   await page.keyboard.press("Enter");
-  await page.sees("No consumer is running");
+  await page.sees("The group has no members");
   const behind = async () => {
     const [, minutes, seconds] = (await stat("Time behind")).match(
       /^(?:(\d+) min ?)?(?:(\d+) s)?$/,
@@ -109,6 +118,7 @@ test("redrive a dead letter", async () => {
   await page.sees("jobs, partition 0");
   await page.button("Redrive").click();
   await page.sees("Wrote 1 of 1 record");
+  await page.sees("redriven from this browser");
   const again = JSON.parse(
     await dev.cli(["consume", "jobs", "--share", "workers", "--count", "1", "--format", "json"]),
   );
@@ -175,6 +185,62 @@ test("markup in names, client ids, headers and values stays text", async () => {
   }
   await kill(consumer);
   assert.deepEqual(page.errors, []);
+});
+
+test("formats are chosen, remembered and searched, and a schema is the default", async () => {
+  await dev.api("POST", "/topics", { name: "counts", partitions: 1 });
+  await dev.api("POST", "/topics/counts/records", {
+    records: [{ key: { base64: "AAAAAAAAACo=" }, value: { base64: "CAc=" } }],
+  });
+  const price = { type: "bytes", logicalType: "decimal", precision: 8, scale: 2 };
+  await dev.api("POST", "/subjects/counts-value/versions", {
+    schema: JSON.stringify({ type: "record", name: "R", fields: [{ name: "price", type: price }] }),
+  });
+  await visit(page, dev.url, "topics/counts");
+  await page.sees("00 00 00 00 00 00 00 2a");
+  await page.button("Produce").click();
+  await page.button("Insert a sample record").click();
+  await eventually(async () => assert.match(await page.field("Value").inputValue(), /"price": 0/));
+  await page.field("Value").fill('{"price": "123.45"}');
+  await page.button("Produce").click();
+  await page.sees('{"price":123.45}');
+  await page.sees("no schema");
+
+  await page.button("Formats").click();
+  await page.field("Key format").selectOption("int64");
+  await page.field("Value format").selectOption("file");
+  await page
+    .field("Value schema file")
+    .setInputFiles(writeFile("count.proto", 'syntax = "proto3"; message Count { int32 n = 1; }'));
+  await page.button("Apply").click();
+  await page.sees('{"n":7}');
+  await page.reload();
+  await visit(page, dev.url, "topics/counts?by=key&find=42");
+  await page.sees("1 found in 2 records");
+  await visit(page, dev.url, "topics/counts?by=path&find=$.n");
+  await page.button("Count").click();
+  await page.getByRole("dialog").getByText("Matches may be missing").waitFor();
+  await page.button("Close").click();
+
+  await visit(page, dev.url, "topics/counts?tab=settings&q=retention.ms");
+  await page.button("Edit").click();
+  await page.field("Value").fill("7");
+  await page.sees("Retention will delete 2 of the 2 offsets of counts, which are older than 7 ms");
+  assert.ok(await page.button("Save").isDisabled());
+  await page.field("Value").fill("3d");
+  await page.button("Save").click();
+  await page.sees("259200000");
+  await visit(page, dev.url, "schemas/counts-value");
+  await page.button("Set compatibility").click();
+  await page.field("Level").selectOption("FULL_TRANSITIVE");
+  await page.button("Save").click();
+  await page.sees("full transitive");
+  await dev.api("DELETE", "/topics/counts");
+  // The page uploads a schema file again when the server has dropped it.
+  assert.deepEqual(
+    page.errors.filter((it) => !it.includes("status of 410")),
+    [],
+  );
 });
 
 test("a page of another origin changes nothing", async () => {

@@ -14,7 +14,7 @@ import { promisify } from "node:util";
 
 export const ROOT = resolve(import.meta.dirname, "../../../..");
 export const TARGET = process.env.CARGO_TARGET_DIR ?? join(ROOT, "target");
-const BINARY = process.env.CORELOG_BIN ?? join(TARGET, "release/corelog");
+export const BINARY = process.env.CORELOG_BIN ?? join(TARGET, "release/corelog");
 /** Generous, because other tests run at the same time. */
 export const TIMEOUT_MS = 90_000;
 const ANY_PORT = "127.0.0.1:0";
@@ -22,6 +22,7 @@ const ANY_PORT = "127.0.0.1:0";
 mkdirSync(join(TARGET, "scratch"), { recursive: true });
 export const WORK = mkdtempSync(join(TARGET, "scratch/console-"));
 const children = [];
+process.env.XDG_CONFIG_HOME = join(WORK, "config");
 let browser;
 after(async () => {
   await (await browser)?.close();

@@ -49,6 +49,8 @@ const ADMINS = [403, 403, 403, 200];
 /** Operation id, path, statuses and body. Lists that every user may call are filtered. */
 const ROUTES = [
   ["get_session", "/session", ALL],
+  ["list_clusters", "/clusters", ALL],
+  ["upload_schema", "/formats", ALL, { schema: '"long"', schema_type: "AVRO" }],
   ["sign_in", "/session", ALL, { user: "spare", password: "spare-password" }],
   ["sign_out", "/session", ALL],
   ["get_overview", "/overview", OBSERVERS],
@@ -64,7 +66,7 @@ const ROUTES = [
   ["download_record", "/topics/secret/records/0/0/value", READERS],
   ["produce_records", "/topics/secret/records", ADMINS, { records: [{ value: "v" }] }],
   ["copy_records", "/topics/secret/copy", ADMINS, { ...RECORD, to: "secret" }],
-  ["redrive_records", "/topics/secret/redrive", ADMINS, RECORD],
+  ["redrive_records", "/topics/secret/redrive", ADMINS, { ...RECORD, to: "secret" }],
   [
     "delete_records",
     "/topics/secret/delete-records",
@@ -78,6 +80,7 @@ const ROUTES = [
   ["get_group", "/groups/g", [403, 403, 403, 404]],
   ["alter_group", "/groups/g", ADMINS, { configs: { "share.auto.offset.reset": "earliest" } }],
   ["reset_group", "/groups/g/reset", [403, 403, 403, 404], { topic: "secret", to: "earliest" }],
+  ["delete_offsets", "/groups/g/offsets/secret", [403, 403, 403, 404]],
   ["delete_group", "/groups/g", [403, 403, 403, 404]],
   ["get_latency", "/latency", OBSERVERS],
   ["get_heatmap", "/latency/heatmap", OBSERVERS],
@@ -91,6 +94,8 @@ const ROUTES = [
   ["get_subject", "/subjects/secret-value", ADMINS],
   ["get_version", "/subjects/secret-value/versions/1", ADMINS],
   ["register_version", "/subjects/secret-value/versions", ADMINS, SCHEMA],
+  ["get_sample", "/subjects/secret-value/sample", ADMINS],
+  ["set_compatibility", "/subjects/secret-value/compatibility", ADMINS, { level: "FULL" }],
   ["delete_subject", "/subjects/secret-value", ADMINS],
   ["list_brokers", "/brokers", OBSERVERS],
   ["list_reassignments", "/reassignments", OBSERVERS],
@@ -142,7 +147,7 @@ test("every route, for every kind of user", async () => {
   const differences = [];
   for (const [id, path, expected, body] of ROUTES) {
     const send = (headers) => dev.http(METHODS.get(id), `/api/v1${path}`, { body, headers });
-    if (id !== "sign_in") assert.equal((await send({})).status, 401, id);
+    if (!["sign_in", "list_clusters"].includes(id)) assert.equal((await send({})).status, 401, id);
     for (const [at, user] of ["outsider", "reader", "observer", "admin"].entries()) {
       const { status, text } = await send(basic(user));
       if (status !== expected[at])
@@ -196,7 +201,7 @@ test("a read-only console rejects every change, and other sites get nothing", as
     "--console-read-only",
   );
   for (const [id, path, , body] of ROUTES.filter(
-    ([id]) => METHODS.get(id) !== "GET" && !id.startsWith("sign_"),
+    ([id]) => METHODS.get(id) !== "GET" && !/^(sign_|upload_schema)/.test(id),
   )) {
     const { status, text } = await open.http(METHODS.get(id), `/api/v1${path}`, { body });
     assert.deepEqual([status, /read-only/.test(text)], [403, true], id);

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use super::{AvroSchema, Field, Kind, NodeId, is_non_finite};
+use super::logical::{self, LogicalType, from_latin1, to_latin1};
+use super::{AvroSchema, Field, Kind, Node, NodeId, is_non_finite};
 use crate::error::{Error, Result, invalid_data, quote};
 use crate::json::{Json, Quoted, java_double};
-use crate::limits::{MAX_DECODED_BYTES, MAX_PAYLOAD_BYTES, WorkBudget, at_most};
+use crate::limits::{MAX_DECODED_BYTES, MAX_PAYLOAD_BYTES, SAMPLE_DEPTH, WorkBudget, at_most};
 use crate::{read_zigzag, write_zigzag};
 
 impl AvroSchema {
@@ -20,13 +21,67 @@ impl AvroSchema {
     }
 
     pub(crate) fn encode(&self, value: &Json, out: &mut Vec<u8>) -> Result<()> {
-        Encoder { schema: self, out, budget: &WorkBudget::for_record() }.value(self.root, value)
+        Encoder { schema: self, out, budget: &WorkBudget::for_record(), is_in_default: false }
+            .value(self.root, value)
+    }
+
+    pub(crate) fn sample(&self) -> Result<Json> {
+        self.sample_of(self.root, 0, &WorkBudget::for_sample())
+    }
+
+    fn sample_of(&self, id: NodeId, depth: usize, budget: &WorkBudget) -> Result<Json> {
+        let (_level, node) = (budget.descend()?, &self.nodes[id]);
+        if let Some(logical) = logical_type(node, budget)? {
+            return Ok(logical.sample());
+        }
+        let inner = |id| self.sample_of(id, depth + 1, budget);
+        let named =
+            |name: &str, id| budget.spend_on(name).and_then(|()| Ok((name.to_owned(), inner(id)?)));
+        let is_deep = depth > SAMPLE_DEPTH;
+        Ok(match &node.kind {
+            Kind::Boolean => Json::Bool(false),
+            Kind::Int | Kind::Long | Kind::Float | Kind::Double => Json::Number("0".to_owned()),
+            Kind::Bytes | Kind::String => "".into(),
+            Kind::Fixed(size) => budget.spend(*size).map(|()| Json::String("0".repeat(*size)))?,
+            Kind::Enum { symbols, .. } => {
+                let symbol = symbols.first().map_or("", String::as_str);
+                budget.spend_on(symbol).map(|()| symbol.into())?
+            }
+            Kind::Array(_) if is_deep => Json::Array(Vec::new()),
+            Kind::Array(item) => Json::Array(vec![inner(*item)?]),
+            Kind::Map(_) if is_deep => Json::Object(Vec::new()),
+            Kind::Map(value) => Json::Object(vec![named("key", *value)?]),
+            Kind::Record { fields, .. } => Json::Object(
+                fields.iter().map(|it| named(&it.name, it.node)).collect::<Result<_>>()?,
+            ),
+            Kind::Union(branches) => {
+                budget.spend(branches.len())?;
+                let is_null = |id: NodeId| self.nodes[id].kind == Kind::Null;
+                let is_record = |id: NodeId| matches!(self.nodes[id].kind, Kind::Record { .. });
+                match branches
+                    .iter()
+                    .copied()
+                    .min_by_key(|id| (is_null(*id) != is_deep, is_deep && is_record(*id)))
+                {
+                    Some(id) if !is_null(id) && self.is_ambiguous(branches) => {
+                        Json::Object(vec![named(self.nodes[id].full_name(), id)?])
+                    }
+                    branch => branch.map_or(Ok(Json::Null), inner)?,
+                }
+            }
+            Kind::Null | Kind::Forward(_) => Json::Null,
+        })
     }
 
     /// Whether a JSON value of this union needs the name of its branch.
     fn is_ambiguous(&self, branches: &[NodeId]) -> bool {
         branches.iter().filter(|&&id| self.nodes[id].kind != Kind::Null).nth(1).is_some()
     }
+}
+
+fn logical_type(node: &Node, budget: &WorkBudget) -> Result<Option<LogicalType>> {
+    budget.spend(node.properties.len() / 4)?;
+    Ok(LogicalType::of(node))
 }
 
 struct Decoder<'a> {
@@ -62,11 +117,6 @@ impl<'a> Decoder<'a> {
         str::from_utf8(self.take(length)?).map_err(|error| invalid_data("", error))
     }
 
-    fn bytes(&mut self, length: usize) -> Result<()> {
-        let text: String = self.take(length)?.iter().copied().map(char::from).collect();
-        self.emit(Quoted(&text))
-    }
-
     fn choice<T>(&mut self, choices: &'a [T]) -> Result<&'a T> {
         let index: usize = self.integer()?;
         choices.get(index).ok_or_else(|| invalid_data("", format!("index {index} is out of range")))
@@ -99,12 +149,12 @@ impl<'a> Decoder<'a> {
                 }
                 self.emit('}')
             }
-            leaf => self.leaf(leaf),
+            _ => self.leaf(&schema.nodes[id]),
         }
     }
 
-    fn leaf(&mut self, kind: &'a Kind) -> Result<()> {
-        let value = match kind {
+    fn leaf(&mut self, node: &'a Node) -> Result<()> {
+        let value = match &node.kind {
             Kind::Boolean => match self.array()? {
                 [byte @ (0 | 1)] => Json::Bool(byte == 1),
                 _ => return Err(invalid_data("", "a boolean is neither 0 nor 1")),
@@ -118,11 +168,13 @@ impl<'a> Decoder<'a> {
             Kind::Double => java_double(f64::from_le_bytes(self.array()?)),
             Kind::String => self.string()?.into(),
             Kind::Enum { symbols, .. } => self.choice(symbols)?.as_str().into(),
-            Kind::Fixed(size) => return self.bytes(*size),
-            Kind::Bytes => return self.integer().and_then(|length| self.bytes(length)),
+            Kind::Fixed(size) => to_latin1(self.take(*size)?),
+            Kind::Bytes => to_latin1(self.integer().and_then(|length| self.take(length))?),
             _ => Json::Null,
         };
-        self.emit(value)
+        let Some(logical) = logical_type(node, self.budget)? else { return self.emit(value) };
+        self.budget.spend(logical::STEPS + value.as_str().map_or(0, str::len))?;
+        self.emit(logical.to_readable(value))
     }
 
     fn blocks(&mut self, item: NodeId, is_map: bool) -> Result<()> {
@@ -155,6 +207,8 @@ impl<'a> Decoder<'a> {
 struct Encoder<'a> {
     schema: &'a AvroSchema,
     out: &'a mut Vec<u8>,
+    /// A field's default is in Avro's JSON encoding, whatever its logical type.
+    is_in_default: bool,
     budget: &'a WorkBudget,
 }
 
@@ -199,7 +253,18 @@ impl Encoder<'_> {
                 if let Kind::Enum { symbols, .. } = kind {
                     budget.spend(symbols.len() / 4)?;
                 }
-                return self.leaf(kind, value).ok_or_else(|| self.mismatch(&[id]));
+                let written = match logical_type(node, budget)?.filter(|_| !self.is_in_default) {
+                    Some(logical) => {
+                        let stored = logical.to_stored(value);
+                        budget.spend(
+                            logical::STEPS
+                                * (value.weight() + stored.as_ref().map_or(0, Json::weight)),
+                        )?;
+                        stored.and_then(|stored| self.leaf(kind, &stored))
+                    }
+                    None => self.leaf(kind, value),
+                };
+                return written.ok_or_else(|| self.mismatch(&[id]));
             }
         }
         // A block with no items ends an array or map.
@@ -210,13 +275,14 @@ impl Encoder<'_> {
     }
 
     fn mismatch(&self, expected: &[NodeId]) -> Error {
-        let names = expected.iter().take(8).map(|&id| self.schema.nodes[id].full_name());
+        let names = expected.iter().take(8).map(|&id| &self.schema.nodes[id]);
+        let names = names.map(|it| {
+            LogicalType::of(it).map_or_else(|| it.full_name().to_owned(), LogicalType::expectation)
+        });
         invalid_data("", format!("expected {}", names.collect::<Vec<_>>().join(" or ")))
     }
 
     fn leaf(&mut self, kind: &Kind, value: &Json) -> Option<()> {
-        let latin1 =
-            |text: &str| text.chars().map(|c| u8::try_from(c).ok()).collect::<Option<Vec<_>>>();
         match (kind, value) {
             (Kind::Null, Json::Null) => {}
             (Kind::Boolean, Json::Bool(value)) => self.out.push(u8::from(*value)),
@@ -233,9 +299,9 @@ impl Encoder<'_> {
                 _ => self.out.extend(text.parse::<f64>().ok()?.to_le_bytes()),
             },
             (Kind::String, Json::String(text)) => self.bytes(text.as_bytes()).ok()?,
-            (Kind::Bytes, Json::String(text)) => self.bytes(&latin1(text)?).ok()?,
+            (Kind::Bytes, Json::String(text)) => self.bytes(&from_latin1(text)?).ok()?,
             (Kind::Fixed(size), Json::String(text)) => {
-                self.out.extend(latin1(text).filter(|bytes| bytes.len() == *size)?);
+                self.out.extend(from_latin1(text).filter(|bytes| bytes.len() == *size)?);
             }
             (Kind::Enum { symbols, .. }, Json::String(text)) => {
                 self.count(symbols.iter().position(|symbol| symbol == text)?);
@@ -249,9 +315,11 @@ impl Encoder<'_> {
         members.iter().try_for_each(|(key, _)| self.budget.spend_on(key))?;
         let mut given: BTreeMap<_, _> = members.iter().map(|(key, value)| (key, value)).collect();
         for field in fields {
-            match given.remove(&field.name).or(field.default.as_ref()) {
-                Some(value) => self.value(field.node, value),
-                None => Err(invalid_data("", "the field is missing and has no default")),
+            match (given.remove(&field.name), &field.default) {
+                (Some(value), _) => self.value(field.node, value),
+                (None, Some(default)) => Encoder { out: self.out, is_in_default: true, ..*self }
+                    .value(field.node, default),
+                (None, None) => Err(invalid_data("", "the field is missing and has no default")),
             }
             .map_err(|error| error.inside(&field.name))?;
         }
@@ -265,6 +333,16 @@ impl Encoder<'_> {
     fn union(&mut self, branches: &[NodeId], value: &Json) -> Result<()> {
         self.budget.spend(branches.len())?;
         let mut attempts: Vec<_> = (0..branches.len()).map(|index| (index, value)).collect();
+        // A string such as "007" would also be accepted as a decimal.
+        let is_decimal = |index: usize| {
+            matches!(
+                logical_type(&self.schema.nodes[branches[index]], self.budget),
+                Ok(Some(LogicalType::Decimal { .. }))
+            )
+        };
+        if value.as_str().is_some() {
+            attempts.sort_by_cached_key(|it| is_decimal(it.0));
+        }
         if let [(name, inner)] = value.members()
             && let Some(index) =
                 branches.iter().position(|&id| self.schema.nodes[id].full_name() == name)

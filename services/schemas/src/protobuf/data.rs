@@ -9,9 +9,9 @@ use prost_reflect::{
 };
 
 use super::ast::{File, qualify};
-use super::{ProtobufSchema, measure};
+use super::{ProtobufSchema, logical, measure};
 use crate::error::{Error, Result, invalid, invalid_data, quote};
-use crate::json::Json;
+use crate::json::{Json, parse_data};
 use crate::limits::{MAX_DECODED_BYTES, MAX_PROTOBUF_DEPTH, WorkBudget, at_most};
 use crate::{read_zigzag, write_zigzag};
 
@@ -32,37 +32,58 @@ impl ProtobufSchema {
         // Reports a budget that the output has exceeded.
         budget.spend(0)?;
         result.map_err(|error| invalid_data("", error))?;
-        String::from_utf8(out.0).map_err(|error| invalid_data("", error))
+        let text = String::from_utf8(out.0).map_err(|error| invalid_data("", error))?;
+        if !logical::is_used(&message.descriptor()) {
+            return Ok(text);
+        }
+        budget.spend(text.len() / 2)?;
+        let mut value = parse_data(&text)?;
+        logical::visit(&message.descriptor(), &mut value, logical::to_readable, budget)?;
+        Ok(value.to_string())
+    }
+
+    pub(crate) fn sample(&self, message: Option<&str>) -> Result<Json> {
+        logical::sample(&self.message_at(&self.indexes(message)?)?, 0, &WorkBudget::for_sample())
+    }
+
+    /// The message indexes with which the body of a record of type `message` starts.
+    pub(crate) fn prefix(&self, message: Option<&str>) -> Result<Vec<u8>> {
+        let (indexes, mut out) = (self.indexes(message)?, Vec::new());
+        self.message_at(&indexes)?;
+        // The first message is abbreviated to an empty list.
+        let indexes = if indexes == [0] { &[][..] } else { &indexes };
+        write_zigzag(indexes.len() as i64, &mut out);
+        indexes.iter().for_each(|&index| write_zigzag(index as i64, &mut out));
+        Ok(out)
+    }
+
+    fn indexes(&self, message: Option<&str>) -> Result<Vec<usize>> {
+        let Some(name) = message else { return Ok(vec![0]) };
+        self.indexes_of(name).ok_or_else(|| Error::Undefined(format!("message {}", quote(name))))
     }
 
     pub(crate) fn encode(
         &self,
-        value: &Json,
+        mut value: Json,
         message: Option<&str>,
         out: &mut Vec<u8>,
     ) -> Result<()> {
-        let indexes = match message {
-            Some(name) => self
-                .indexes_of(name)
-                .ok_or_else(|| Error::Undefined(format!("message {}", quote(name))))?,
-            None => vec![0],
-        };
+        out.extend(self.prefix(message)?);
         let has_wrappers = self.files.iter().any(|it| it.package == "google.protobuf");
-        let descriptor = self.message_at(&indexes)?;
+        let descriptor = self.message_at(&self.indexes(message)?)?;
+        if logical::is_used(&descriptor) {
+            logical::visit(&descriptor, &mut value, logical::to_stored, &WorkBudget::for_record())?;
+        }
         let largest_oneof = *self.largest_oneof.get_or_init(|| {
             let largest = |it: MessageDescriptor| it.oneofs().map(|it| it.fields().len()).max();
             descriptor.parent_pool().all_messages().filter_map(largest).max().unwrap_or(0)
         });
-        measure::charge_json(value, has_wrappers, largest_oneof, &WorkBudget::for_record())?;
+        measure::charge_json(&value, has_wrappers, largest_oneof, &WorkBudget::for_record())?;
         let json = value.to_string();
         let mut deserializer = serde_json::Deserializer::from_str(&json);
         let message = DynamicMessage::deserialize(descriptor, &mut deserializer)
             .map_err(|error| invalid_data("", error))?;
         check(&message, 0, &WorkBudget::for_record())?;
-        // The first message is abbreviated to an empty list.
-        let indexes = if indexes == [0] { &[][..] } else { &indexes };
-        write_zigzag(indexes.len() as i64, out);
-        indexes.iter().for_each(|&index| write_zigzag(index as i64, out));
         out.extend(message.encode_to_vec());
         Ok(())
     }

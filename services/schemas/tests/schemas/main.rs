@@ -4,6 +4,7 @@ mod avro;
 mod bounds;
 mod java;
 mod json_schema;
+mod logical;
 mod protobuf;
 mod recorded;
 

@@ -1,6 +1,8 @@
 //! The state of the coordinators, brokers and partitions, from this broker's metadata.
 
-use inspect::cluster::{BrokerStatus, ClusterQuery, ClusterReport, PartitionState};
+use inspect::cluster::{
+    BrokerStatus, ClusterQuery, ClusterReport, InSyncQuery, PartitionSet, PartitionState,
+};
 use metadata::config::Layers;
 use metadata::control::CommandError;
 use metadata::record::{BrokerState, Endpoint};
@@ -64,6 +66,24 @@ pub(super) async fn report(
         }
     }
     Ok(report)
+}
+
+pub(super) async fn in_sync(
+    request: &Request,
+    authorizer: &Authorizer,
+    query: InSyncQuery,
+) -> Result<PartitionSet, CommandError> {
+    let (image, mut found) = (request.shard.view.image(), PartitionSet::default());
+    for topic in image.topics() {
+        let name = authorizer.can_describe_topic(topic).then_some(&*topic.name);
+        for (index, partition) in topic.indexed() {
+            if partition.in_sync.iter().any(|id| query.brokers.contains(&id.get())) {
+                found.add(name, index.get());
+            }
+            request.shard.world.yield_if_needed().await;
+        }
+    }
+    Ok(found)
 }
 
 fn broker_status(image: &Image, broker: &Broker, listener: &str) -> BrokerStatus {

@@ -33,7 +33,7 @@ const UNUSED_MARKER: &str = "ca/unused";
 pub(super) struct ClusterFiles {
     dir: PathBuf,
     /// The host of each node, in the order of the node ids, which start at 1.
-    hosts: Vec<String>,
+    pub(super) hosts: Vec<String>,
 }
 
 impl ClusterFiles {
@@ -103,8 +103,45 @@ impl ClusterFiles {
 
     /// Issues both certificates of every node. Returns the date on which they expire.
     pub(super) fn issue(&self, days: u16) -> Result<String, CliError> {
+        self.issue_from(1, days)
+    }
+
+    /// Adds a node with the certificates for `host`, and the other files of the node `template`.
+    pub(super) fn add_host(
+        &mut self,
+        host: &str,
+        template: usize,
+        config: &str,
+        days: u16,
+    ) -> Result<PathBuf, CliError> {
+        if self.dir.join(UNUSED_MARKER).exists() {
+            return Err(CliError::Usage(
+                "new CAs are being added; run 'corelog cluster rotate certificates' first"
+                    .to_owned(),
+            ));
+        }
+        self.hosts.push(host.to_owned());
+        let (from, to) = (self.node_dir(template), self.node_dir(self.hosts.len()));
+        let copy = || {
+            fs::DirBuilder::new().mode(0o700).create(&to)?;
+            for entry in from.read_dir()? {
+                let name = entry?.file_name();
+                if from.join(&name).is_file() {
+                    fs::copy(from.join(&name), to.join(&name))?;
+                }
+            }
+            Ok(())
+        };
+        copy().map_err(|error| CliError::File { path: to.clone(), error })?;
+        write_secret(&to.join("server.toml"), config.as_bytes())?;
+        self.issue_from(self.hosts.len(), days)?;
+        write_secret(&self.dir.join("ca/hosts"), (self.hosts.join("\n") + "\n").as_bytes())
+            .map(|()| to)
+    }
+
+    fn issue_from(&self, first_id: usize, days: u16) -> Result<String, CliError> {
         let (members, clients) = (self.issuer(MEMBERS_CA)?, self.issuer(CLIENTS_CA)?);
-        for (id, host) in (1..).zip(&self.hosts) {
+        for (id, host) in (1..).zip(&self.hosts).skip(first_id - 1) {
             let mut names = vec![MEMBER.to_owned(), Node::Broker(id as i32).dns_name()];
             names.extend((id <= QUORUM_SIZE).then(|| Node::Coordinator(id as u32).dns_name()));
             for (file, names, issuer) in
@@ -159,6 +196,6 @@ fn date_in(days: u16) -> Date {
     Offset::UTC.to_datetime(at).date()
 }
 
-fn read(path: &Path) -> Result<String, CliError> {
+pub(super) fn read(path: &Path) -> Result<String, CliError> {
     fs::read_to_string(path).map_err(|error| CliError::File { path: path.to_owned(), error })
 }

@@ -7,6 +7,7 @@ import type { Heatmap, History } from "../api-types";
 import { byteRate, clock, millis, seconds, zone } from "../format";
 import type { HeatmapColumn, HistoryField, HistoryPoint } from "../reports";
 import { param, setParams } from "../router";
+import { useSession } from "../session";
 import { Segments } from "./forms";
 import { Card, Empty } from "./layout";
 
@@ -63,7 +64,7 @@ export function useHistory(subject: Params) {
   const range = rangeMs();
   const params = { ...subject, minutes: range > FINE_MS };
   return usePoll<History>(
-    `/history${query({ ...params, range })}`,
+    useSession().is_corelog ? `/history${query({ ...params, range })}` : null,
     POLL_MS,
     async (signal, previous) => {
       // The last points are requested again, because a broker may not have had them yet.

@@ -50,10 +50,13 @@ const flatten = (words: Words): string[] =>
 
 /** Formats a command for this cluster. */
 export function useCli() {
-  const { bootstrap } = useSession();
+  const { bootstrap, profile } = useSession();
   return (...words: Words) => {
-    const isDefault = !bootstrap || bootstrap === "127.0.0.1:9092" || words[0] === "schema";
-    return ["corelog", ...flatten([words, !isDefault && ["-b", bootstrap]])].join(" ");
+    // Without an address, the command would go to the cluster of the default profile.
+    return [
+      "corelog",
+      ...flatten([words, profile ? ["--profile", profile] : !!bootstrap && ["-b", bootstrap]]),
+    ].join(" ");
   };
 }
 

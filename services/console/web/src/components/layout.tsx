@@ -5,7 +5,7 @@ import { useEffect } from "preact/hooks";
 import type { Poll, Reply } from "../api";
 import { MISSING, clock, sentence, visible, zone } from "../format";
 import { param } from "../router";
-import { useMayInspect } from "../session";
+import { useMayDescribe } from "../session";
 import { Icon, type IconName } from "./icon";
 
 export type Children = { children?: ComponentChildren };
@@ -140,10 +140,13 @@ export function Names({
   names,
   href,
   most = 2,
+  total = names.length,
 }: {
   names: string[];
   href: (name: string) => string;
   most?: number;
+  /** The number of all names, if `names` has only some. */
+  total?: number;
 }) {
   if (names.length === 0) return <span class="muted">{MISSING}</span>;
   const rest = names.slice(most);
@@ -158,7 +161,7 @@ export function Names({
       {rest.length > 0 && (
         <span class="muted" title={visible(rest.slice(0, 50).join(", "))}>
           {" "}
-          +{rest.length}
+          +{total - most}
         </span>
       )}
     </span>
@@ -236,7 +239,7 @@ export function Warnings({ warnings }: { warnings: string[] }) {
 
 /** Renders a page that needs the describe permission on the cluster. */
 export function NeedsDescribe({ title, children }: Children & { title: string }) {
-  if (useMayInspect()) return <>{children}</>;
+  if (useMayDescribe()) return <>{children}</>;
   return (
     <>
       <PageHeader title={title} />

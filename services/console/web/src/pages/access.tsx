@@ -32,7 +32,7 @@ import {
 } from "../components/layout";
 import { List, useList } from "../components/table";
 import { MISSING, byteRate, rate, sentence, visible } from "../format";
-import { useClusterDenial, useMayInspect } from "../session";
+import { useClusterDenial, useMayDescribe } from "../session";
 
 const TABS = ["Users", "ACLs", "Quotas"];
 
@@ -46,10 +46,15 @@ export function Access() {
       Quotas: ["Add quota", SetQuota],
     } as const
   )[tab as "Users"];
-  if (!useMayInspect()) return <NeedsDescribe title="Access" />;
+  if (!useMayDescribe()) return <NeedsDescribe title="Access" />;
   return (
     <>
       <PageHeader title="Access">
+        {tab === "ACLs" && (
+          <Action label="Allow a producer or consumer" denial={denial}>
+            {(close) => <AddPreset close={close} />}
+          </Action>
+        )}
         <Action label={label} icon="plus" class="primary" denial={denial}>
           {(close) => <Create close={close} />}
         </Action>
@@ -101,7 +106,7 @@ function Users({ denial }: Denial) {
                     title={`Delete the user ${name}`}
                     verb="Delete"
                     confirm={name}
-                    command={cli("user", "remove", name)}
+                    command={cli("user", "delete", name)}
                     run={() => call("DELETE", path`/users/${name}`).then(() => `Deleted ${name}.`)}
                     close={close}
                   >
@@ -124,7 +129,7 @@ function SetPassword({ user, close }: Closable & { user?: string }) {
     <Change
       title={user ? `Change the password of ${user}` : "Add a user"}
       verb="Save"
-      command={useCli()("user", "add", name || "NAME", "--password-file", "FILE")}
+      command={useCli()("user", "create", name || "NAME", "--password-file", "FILE")}
       run={run}
       close={close}
     >
@@ -228,7 +233,7 @@ function Acls({ denial }: Denial) {
                     title="Remove an ACL"
                     verb="Remove"
                     isDestructive
-                    command={cli("acl", "remove", aclFlags(it))}
+                    command={cli("acl", "delete", aclFlags(it))}
                     run={() => call("DELETE", `/acls${query(it)}`).then(() => "Removed the ACL.")}
                     close={close}
                   >
@@ -302,7 +307,7 @@ function AddAcl({ close }: Closable) {
     <Change
       title="Add an ACL"
       verb="Add"
-      command={useCli()("acl", "add", aclFlags(acl))}
+      command={useCli()("acl", "create", aclFlags(acl))}
       run={() => call("POST", "/acls", acl).then(() => "Added the ACL.")}
       close={close}
     >
@@ -329,6 +334,94 @@ function AddAcl({ close }: Closable) {
       </div>
       <Field label="From host" placeholder="Any" {...bind("host")} />
       {form.principal && acl.name && <p>The cluster will {describe(acl)}.</p>}
+    </Change>
+  );
+}
+
+function AddPreset({ close }: Closable) {
+  const [{ user, role, topic, pattern, group, transactionalId }, bind] = useForm({
+    user: "",
+    role: "producer",
+    topic: "",
+    pattern: "literal",
+    group: "",
+    transactionalId: "",
+  });
+  const acl = (operation: string, resource: string, name: string): AclRow => ({
+    permission: "allow",
+    principal: principalOf(user),
+    host: "*",
+    operation,
+    resource,
+    pattern,
+    name,
+  });
+  const [operation, resource, name] =
+    role === "producer" ? ["write", "transactional-id", transactionalId] : ["read", "group", group];
+  // The wildcard covers the subjects too. A prefix such as `orders-` would match those of `orders`.
+  const isTooWide = pattern === "prefixed" && /-(k|ke|key|v|va|val|valu|value)?$/.test(topic);
+  const subjects =
+    topic === "*" || isTooWide
+      ? []
+      : pattern === "prefixed"
+        ? [topic]
+        : [`${topic}-key`, `${topic}-value`];
+  const acls = [
+    acl(operation, "topic", topic),
+    ...(name ? [acl(operation, resource, name)] : []),
+    ...[...new Set(["read", operation])].flatMap((operation) =>
+      subjects.map((it) => acl(operation, "topic", `/subjects/${it}`)),
+    ),
+  ];
+  const run = async () => {
+    for (const it of acls) await call("POST", "/acls", it);
+    return "Added the ACLs.";
+  };
+  return (
+    <Change
+      title="Allow a producer or consumer"
+      verb="Add"
+      command={useCli()(
+        "acl",
+        "create",
+        "--allow",
+        principalOf(user),
+        `--${role}`,
+        "--topic",
+        topic,
+        !!name && [`--${resource}`, name],
+        pattern === "prefixed" && "--prefixed",
+      )}
+      run={run}
+      close={close}
+    >
+      <div class="fields">
+        <Field label="User" required placeholder="alice" {...bind("user")} />
+        <Field label="Role" choices={["producer", "consumer"]} {...bind("role")} />
+      </div>
+      <div class="fields">
+        <Field label="Topic" required placeholder="orders" {...bind("topic")} />
+        {role === "producer" ? (
+          <Field label="Transactional id" placeholder="None" {...bind("transactionalId")} />
+        ) : (
+          <Field label="Group" required {...bind("group")} />
+        )}
+        <Field
+          label="Match"
+          choices={[
+            ["literal", "These names"],
+            ["prefixed", "These prefixes"],
+          ]}
+          {...bind("pattern")}
+        />
+      </div>
+      {user && topic && (
+        <div class="muted">
+          {acls.map((it) => (
+            <p key={describe(it)}>{sentence(describe(it))}</p>
+          ))}
+        </div>
+      )}
     </Change>
   );
 }

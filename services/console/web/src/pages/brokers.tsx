@@ -44,7 +44,7 @@ import type {
   ShardStats,
 } from "../reports";
 import { go, to } from "../router";
-import { useClusterDenial } from "../session";
+import { useClusterDenial, useSession } from "../session";
 
 type Row = Omit<BrokerRow, "status" | "disk" | "shards" | "tasks"> & {
   status: BrokerStatus;
@@ -53,9 +53,9 @@ type Row = Omit<BrokerRow, "status" | "disk" | "shards" | "tasks"> & {
   tasks: ShardBusy[];
 };
 
-function Status({ row: { status, disk, version } }: { row: Row }) {
-  if (!status.is_up) return <Badge tone="critical">down</Badge>;
-  if (version === null) return <Badge tone="critical">not responding</Badge>;
+function Status({ row: { status, disk, is_unreachable } }: { row: Row }) {
+  if (!status.is_up) return <Badge tone="critical">{disk ? "fenced" : "down"}</Badge>;
+  if (is_unreachable) return <Badge tone="critical">not responding</Badge>;
   return (
     <>
       {disk && disk.state !== "healthy" ? (
@@ -177,6 +177,7 @@ export function Brokers() {
                     <Names
                       names={set.examples}
                       most={6}
+                      total={set.count}
                       href={(it) => to.topic(it.split(":")[0], { tab: "partitions" })}
                     />
                   </Notice>
@@ -193,11 +194,13 @@ export function Brokers() {
             <Card
               title="Coordinators"
               aside={
-                <span class="muted">
-                  Format level {data.format_level ?? MISSING}
-                  {data.format_level! < data.supported_format_level! &&
-                    `. This release supports ${data.supported_format_level}; raise it with corelog cluster finalize.`}
-                </span>
+                data.format_level !== null && (
+                  <span class="muted">
+                    Format level {data.format_level}
+                    {data.format_level! < data.supported_format_level! &&
+                      `. This release supports ${data.supported_format_level}; raise it with corelog cluster finalize.`}
+                  </span>
+                )
               }
             >
               <Table<CoordinatorStatus>
@@ -236,12 +239,13 @@ export function Brokers() {
 
 export function Broker({ name }: { name: string }) {
   const poll = usePoll<BrokerList>(`/brokers${query({ tasks: true, broker: name })}`);
+  const { is_corelog } = useSession();
   const history = useHistory({ broker: name });
   const row: Row | undefined = poll.data?.brokers.find((it) => String(it.status.id) === name);
   return (
     <>
       <PageHeader parent="Brokers" title={`Broker ${name}`} badge={row && <Status row={row} />}>
-        <RangePicker />
+        {is_corelog && <RangePicker />}
       </PageHeader>
       <Loaded poll={poll}>
         {() =>
@@ -253,9 +257,10 @@ export function Broker({ name }: { name: string }) {
             <>
               {!row.status.is_up && (
                 <Notice tone="critical">
-                  Broker {name} at {row.status.address} is down.{" "}
-                  {plural(row.status.out_of_sync, "replica")} on it are out of sync. Start it again,
-                  or move its partitions to other brokers.
+                  Broker {name} at {row.status.address}{" "}
+                  {row.disk ? "runs, but is fenced" : "is down"}.{" "}
+                  {plural(row.status.out_of_sync, "replica")} on it are out of sync. The{" "}
+                  <a href="#/">overview</a> says what to do.
                 </Notice>
               )}
               {row.disk?.reason && <Notice tone="warning">{sentence(row.disk.reason)}</Notice>}
@@ -268,10 +273,12 @@ export function Broker({ name }: { name: string }) {
                   ["Release", row.version ?? MISSING],
                 ]}
               />
-              <div class="columns">
-                <ThroughputChart history={history} />
-                <ProduceLatencyChart history={history} broker={name} />
-              </div>
+              {is_corelog && (
+                <div class="columns">
+                  <ThroughputChart history={history} />
+                  <ProduceLatencyChart history={history} broker={name} />
+                </div>
+              )}
               {row.shards.length > 0 && <Shards brokers={[row]} />}
             </>
           )
@@ -282,6 +289,7 @@ export function Broker({ name }: { name: string }) {
 }
 
 function Shards({ brokers }: { brokers: Row[] }) {
+  if (brokers.every((it) => it.shards.length === 0)) return null;
   return (
     <Card title="Shards" aside={<span class="muted">Each runs on one core.</span>}>
       <div class="body tiles">
@@ -295,9 +303,26 @@ function Shards({ brokers }: { brokers: Row[] }) {
   );
 }
 
+/** What a task does, by its module. `corelog latency --json` has the tasks themselves. */
+const ACTIVITIES: [RegExp, string][] = [
+  [/replica|feed|fetcher/, "Replication"],
+  [/tier|upload/, "Tiered storage"],
+  [/compact/, "Compaction"],
+  [/stats|lag|latency|metrics/, "Statistics"],
+  [/connection|accept/, "Requests"],
+  [/writer|flush|store/, "Disk writes"],
+  [/link|cluster|apply/, "Cluster metadata"],
+  [/groups|shares|transactions|engine/, "Groups and transactions"],
+];
+
 function ShardTile({ row, shard }: { row: Row; shard: ShardStats }) {
   const tasks = row.tasks.find((it) => it.shard === shard.shard)?.tasks ?? [];
   const busyMs = tasks.reduce((sum, it) => sum + it.busy_ms, 0);
+  const byActivity = new Map<string, number>();
+  for (const task of tasks) {
+    const activity = ACTIVITIES.find(([pattern]) => pattern.test(task.name))?.[1] ?? "Other work";
+    byActivity.set(activity, (byActivity.get(activity) ?? 0) + task.busy_ms);
+  }
   const { journal } = shard;
   return (
     <div class="tile">
@@ -325,7 +350,10 @@ function ShardTile({ row, shard }: { row: Row; shard: ShardStats }) {
         <>
           <h3>Busy with</h3>
           <Properties
-            items={tasks.slice(0, 3).map((it) => [it.name, percent(it.busy_ms / busyMs)])}
+            items={[...byActivity]
+              .sort((a, b) => b[1] - a[1])
+              .slice(0, 3)
+              .map(([name, ms]) => [name, percent(ms / busyMs)])}
           />
         </>
       )}

@@ -32,8 +32,7 @@ import {
   visible,
   zone,
 } from "../format";
-import type { History } from "../api-types";
-import type { Rebalance } from "../reports";
+import type { LagFinding, Rebalance } from "../reports";
 import { go, param, setParams, to } from "../router";
 import { lacks, useMayInspect } from "../session";
 
@@ -108,6 +107,11 @@ export function GroupActions({ detail }: { detail: GroupDetail }) {
       <Action label="Reset offsets" denial={denial("read")}>
         {(close) => <Reset detail={detail} close={close} />}
       </Action>
+      {detail.group.topics.length > 0 && (
+        <Action label="Delete offsets" denial={denial("delete")}>
+          {(close) => <DeleteOffsets detail={detail} close={close} />}
+        </Action>
+      )}
       <Action label="Delete group" denial={denial("delete")}>
         {(close) => <Delete detail={detail} close={close} />}
       </Action>
@@ -172,7 +176,7 @@ export function Trend({ detail }: { detail: GroupDetail }) {
   const history = useHistory({ group: detail.group.group });
   return (
     <>
-      <Diagnosis detail={detail} history={history} />
+      <Diagnosis detail={detail} />
       <div class="columns">
         <HistoryChart
           title="Lag"
@@ -194,78 +198,36 @@ export function Trend({ detail }: { detail: GroupDetail }) {
 }
 
 /** Says why the group is behind. */
-function Diagnosis({
-  detail: { group, partitions, rebalances },
-  history,
-}: {
-  detail: GroupDetail;
-  history?: History;
-}) {
+function Diagnosis({ detail: { group, partitions, causes } }: { detail: GroupDetail }) {
   const lost = partitions.reduce((sum, it) => sum + BigInt(it.deleted), 0n);
-  if (lost > 0n)
-    return (
-      <Notice tone="critical">
-        Retention deleted {plural(lost, "offset")} before this group read them.
-      </Notice>
-    );
-  if (group.is_caught_up || !Number(group.lag)) return null;
-  if (group.members === 0)
-    return (
-      <Notice tone="warning">
-        <b>No consumer is running.</b> The group has no members, so its lag grows with every new
-        record.
-      </Notice>
-    );
-  if (!(group.lag_seconds! >= 15)) return null;
-  const recentRebalances = rebalances.filter(
-    (it: Rebalance) => it.at_ms > Date.now() - 300_000,
-  ).length;
-  if (recentRebalances >= 5)
-    return (
-      <Notice tone="warning">
-        <b>The group keeps rebalancing:</b> {recentRebalances} times in five minutes. The Rebalances
-        tab names the members that cause it.
-      </Notice>
-    );
-  const worst = partitions.reduce((a, b) => (Number(b.lag) > Number(a.lag) ? b : a));
-  if (partitions.length > 2 && Number(worst.lag) > 0.8 * Number(group.lag)) {
-    return (
-      <Notice tone="warning">
-        <b>One partition has most of the lag:</b> partition {worst.partition} of {worst.topic}. Its
-        member may be stuck on{" "}
-        <a
-          href={to.topic(worst.topic, {
-            partition: String(worst.partition),
-            from: `offset:${worst.committed}`,
-          })}
-        >
-          the record at offset {worst.committed}
-        </a>
-        , or one key may have most of the traffic.
-      </Notice>
-    );
-  }
-  const points = history?.points.slice(-12) ?? [];
-  if (points.length < 2) return null;
-  const growth =
-    (1000 * ((points.at(-1).lag ?? 0) - (points[0].lag ?? 0))) /
-    (points.at(-1).at_ms - points[0].at_ms);
-  if (growth < 0)
-    return (
-      <Notice>
-        <b>The group is catching up</b> by {compact(-growth)} offsets per second, and needs about{" "}
-        {seconds(Number(group.lag) / -growth)} more.
-      </Notice>
-    );
-  const canGrow = group.type === "share" || group.members! < partitions.length;
+  const firstUnread = ({ topic, partition }: LagFinding) => {
+    const offset = partitions.find(
+      (it) => it.topic === topic && it.partition === partition,
+    )?.committed;
+    return to.topic(topic, { partition: String(partition), from: `offset:${offset ?? 0}` });
+  };
   return (
-    <Notice tone="warning">
-      <b>The consumers are slower than the producers.</b> The lag grows by {compact(growth)} offsets
-      per second.{" "}
-      {canGrow
-        ? `The group has ${plural(group.members!, "member")} for ${plural(partitions.length, "partition")}, so more members can share the work.`
-        : "Every partition has a member of its own: speed up the processing, or add partitions."}
-    </Notice>
+    <>
+      {lost > 0n && (
+        <Notice tone="critical">
+          {plural(lost, "offset")} were deleted before this group read them.
+        </Notice>
+      )}
+      {group.type === "share" && group.members === 0 && Number(group.lag) > 0 && (
+        <Notice tone="warning">
+          <b>The group has no members.</b>
+        </Notice>
+      )}
+      {causes.map((it: LagFinding) => (
+        <Notice key={it.cause} tone={it.remedy ? "warning" : undefined}>
+          <b>{it.summary}</b> {visible(it.evidence)} {it.remedy}{" "}
+          {["stuck_partition", "not_committing", "not_fetching"].includes(it.cause) && (
+            <a href={firstUnread(it)}>View the first uncommitted record</a>
+          )}
+          {it.cause === "open_transaction" && <a href="#/transactions">View transactions</a>}
+        </Notice>
+      ))}
+    </>
   );
 }
 
@@ -424,6 +386,7 @@ function Reset({ detail, close }: Closable & { detail: GroupDetail }) {
       .slice(0, 16)
       .replace(" ", "T"),
   });
+  const isAll = form.topic === "*";
   const time = Date.parse(form.time) || 0;
   const [target, ...flags] = {
     offset: [`offset:${form.number || 0}`, "--to", form.number],
@@ -433,7 +396,7 @@ function Reset({ detail, close }: Closable & { detail: GroupDetail }) {
   const resource = path`/groups/${group}/reset`;
   const body = {
     topic: form.topic,
-    partitions: form.partition ? [Number(form.partition)] : [],
+    partitions: form.partition && !isAll ? [Number(form.partition)] : [],
     to: target,
   };
   const preview = usePoll<ResetPlan>(form.topic ? JSON.stringify(body) : null, 0, (signal) =>
@@ -443,9 +406,9 @@ function Reset({ detail, close }: Closable & { detail: GroupDetail }) {
     "group",
     "reset",
     group,
-    "--topic",
-    form.topic,
-    !!form.partition && ["--partition", form.partition],
+    isAll
+      ? "--all-topics"
+      : ["--topic", form.topic, !!form.partition && ["--partition", form.partition]],
     flags,
   );
   const run = () => call("POST", resource, body).then(() => `Reset the offsets of ${group}.`);
@@ -461,8 +424,12 @@ function Reset({ detail, close }: Closable & { detail: GroupDetail }) {
     >
       <ActiveMembers detail={detail} />
       <div class="fields">
-        <Field label="Topic" choices={topics.length > 0 ? topics : undefined} {...bind("topic")} />
-        <Field label="Partition" digits placeholder="All" {...bind("partition")} />
+        <Field
+          label="Topic"
+          choices={topics.length > 0 ? [...topics, ["*", "All topics"]] : undefined}
+          {...bind("topic")}
+        />
+        {!isAll && <Field label="Partition" digits placeholder="All" {...bind("partition")} />}
       </div>
       <div class="fields">
         <Field
@@ -493,9 +460,12 @@ function Reset({ detail, close }: Closable & { detail: GroupDetail }) {
           {(plan) => (
             <Table
               rows={plan.partitions}
-              id={(it) => it.partition}
+              id={(it) => `${it.topic} ${it.partition}`}
               columns={[
-                { name: "Partition", cell: (it) => it.partition },
+                {
+                  name: "Partition",
+                  cell: (it) => (isAll ? `${it.topic}:${it.partition}` : it.partition),
+                },
                 { name: "Current", class: "number", cell: (it) => count(it.current) },
                 { name: "New", class: "number", cell: (it) => count(it.new) },
                 {
@@ -520,6 +490,33 @@ function Reset({ detail, close }: Closable & { detail: GroupDetail }) {
           )}
         </Loaded>
       )}
+    </Change>
+  );
+}
+
+function DeleteOffsets({ detail, close }: Closable & { detail: GroupDetail }) {
+  const { group, topics } = detail.group;
+  const [{ topic }, bind] = useForm({
+    topic: detail.partitions.find((it) => !it.member)?.topic ?? topics[0],
+  });
+  const run = () =>
+    call("DELETE", path`/groups/${group}/offsets/${topic}`).then(
+      () => `Deleted the offsets in ${topic}.`,
+    );
+  return (
+    <Change
+      title={`Delete offsets of ${group}`}
+      verb="Delete"
+      confirm={topic}
+      command={useCli()("group", "delete-offsets", group, "--topic", topic)}
+      run={run}
+      close={close}
+    >
+      <Field label="Topic" choices={topics} {...bind("topic")} />
+      <p>
+        No member may subscribe to the topic. A consumer that subscribes later starts where its
+        reset policy says.
+      </p>
     </Change>
   );
 }

@@ -9,12 +9,14 @@ import { Card, Loaded, PageHeader, Stats } from "../components/layout";
 import { byteRate, count, rate, sentence } from "../format";
 import type { HistoryField } from "../reports";
 import { to } from "../router";
+import { useSession } from "../session";
 import { BrokerTable } from "./brokers";
 import { CreateTopic } from "./topics";
 
 export function Overview() {
   const poll = usePoll<OverviewData>("/overview");
   const brokers = usePoll<BrokerList>("/brokers", 5000);
+  const { is_corelog } = useSession();
   const history = useHistory({});
   const current = (field: HistoryField) => {
     const last = history?.points.slice(-11, -1) ?? [];
@@ -22,9 +24,7 @@ export function Overview() {
   };
   return (
     <>
-      <PageHeader title="Overview">
-        <RangePicker />
-      </PageHeader>
+      <PageHeader title="Overview">{is_corelog && <RangePicker />}</PageHeader>
       <Loaded poll={poll}>
         {(data) => (
           <>
@@ -40,15 +40,21 @@ export function Overview() {
                 ],
                 ["Topics", <a href="#/topics">{count(data.topics)}</a>],
                 ["Groups", <a href="#/groups">{count(data.groups)}</a>],
-                ["Records in", rate(current("records_in"))],
-                ["Bytes in", byteRate(current("bytes_in"))],
-                ["Bytes out", byteRate(current("bytes_out"))],
+                is_corelog && ["Records in", rate(current("records_in"))],
+                is_corelog && ["Bytes in", byteRate(current("bytes_in"))],
+                is_corelog && ["Bytes out", byteRate(current("bytes_out"))],
               ]}
             />
-            <div class="columns">
-              <ThroughputChart history={history} />
-              <ProduceLatencyChart history={history} />
-            </div>
+            {is_corelog ? (
+              <div class="columns">
+                <ThroughputChart history={history} />
+                <ProduceLatencyChart history={history} />
+              </div>
+            ) : (
+              <p class="muted">
+                Traffic, latency and warnings about lagging groups need Corelog brokers.
+              </p>
+            )}
             {brokers.data && (
               <Card title="Brokers">
                 <BrokerTable brokers={brokers.data.brokers} />
@@ -62,6 +68,7 @@ export function Overview() {
 }
 
 function target({ kind, subject }: Problem): [string, string] {
+  if (kind === "more_groups_behind") return ["View groups", "#/groups"];
   if (kind.startsWith("group_")) return ["View group", to.group(subject!)];
   if (kind.endsWith("_transaction"))
     return [
@@ -81,7 +88,7 @@ function Problems({ problems }: { problems: Problem[] }) {
           <Icon name="good" tone="good" />
           <div class="grow">
             <strong>The cluster is healthy.</strong>
-            <p class="muted">Every partition is online and in sync, and no group is far behind.</p>
+            <p class="muted">Every partition is online and in sync.</p>
           </div>
         </div>
       )}

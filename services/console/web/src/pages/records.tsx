@@ -11,8 +11,10 @@ import { type Column, Table } from "../components/table";
 import { bytes, count, dateTime, plural, recent, sentence, visible, zone } from "../format";
 import { go, param, setParams, to, withParams } from "../router";
 import { lacks } from "../session";
+import { useStored } from "../storage";
 import { CopyRecords, Count, Export, Import, Produce } from "./records/actions";
 import { RecordDetail } from "./records/detail";
+import { ChooseFormats, useFormats } from "./records/formats";
 import { MAX_ROWS, type Scan, position, useScan } from "./records/scan";
 
 export function Records() {
@@ -100,7 +102,13 @@ export function RecordBrowser({ detail }: { detail: TopicDetail }) {
     (_, at) => `${at * MAX_PARTITIONS}-${(at + 1) * MAX_PARTITIONS - 1}`,
   );
   const partition = param("partition", ranges.length > 1 ? ranges[0] : "");
-  const selection = { from, partition, isolation: param("all") && "all", [by]: find };
+  const selection = {
+    from,
+    partition,
+    isolation: param("all") && "all",
+    [by]: find,
+    ...useFormats(name),
+  };
   const isLive = !!param("live") && from === "end";
   const denial = (operation: string) => lacks(detail.operations, operation, "this topic");
   const scan = useScan(denial("read") ? null : name, selection, isLive);
@@ -170,6 +178,9 @@ export function RecordBrowser({ detail }: { detail: TopicDetail }) {
           <Check label="Show all" checked={!!param("all")} set={(all) => setParams({ all })} />
         </span>
         <span class="grow" />
+        <Action label="Formats" class="quiet" onlyReads>
+          {(close) => <ChooseFormats topic={name} close={close} />}
+        </Action>
         <Action label="Count" class="quiet" onlyReads denial={denial("read")}>
           {(close) => <Count topic={name} selection={selection} close={close} />}
         </Action>
@@ -326,6 +337,23 @@ export function RecordTable({
       onChange={(event) => select(ids, event.currentTarget.checked)}
     />
   );
+  const [redriven, setRedriven] = useStored<string[]>(`redriven ${topic}`, []);
+  // A topic that is created again repeats the offsets, but not the timestamps.
+  const identity = (row: RecordRow) => `${position(row)}@${row.timestamp}`;
+  const isRedriven = (row: RecordRow) => redriven.includes(identity(row));
+  const markRedriven = (written: string[]) => {
+    setSelected(new Set());
+    try {
+      setRedriven(
+        [...redriven, ...rows.filter((it) => written.includes(position(it))).map(identity)].slice(
+          -MAX_ROWS,
+        ),
+      );
+    } catch {
+      // The records are written, so the redrive must not seem to have failed.
+    }
+  };
+  const hasSchemas = rows.some((it) => it.value?.schema_id && !it.value.decode_error);
   const hasDeadLetters = rows.some((it) => lastHeader(it, "__dlq.errors.topic"));
   const columns: (Column<RecordRow> | false)[] = [
     {
@@ -352,7 +380,19 @@ export function RecordTable({
         it.marker ? (
           <i class="muted">{it.marker} marker</i>
         ) : (
-          <Preview payload={it.value} absent="tombstone" />
+          <>
+            {isRedriven(it) && (
+              <>
+                <Badge tone="accent">redriven from this browser</Badge>{" "}
+              </>
+            )}
+            {hasSchemas && it.value && !it.value.schema_id && (
+              <>
+                <Badge>no schema</Badge>{" "}
+              </>
+            )}
+            <Preview payload={it.value} absent="tombstone" />
+          </>
         ),
     },
     hasDeadLetters && { name: "Reason", cell: (it) => lastHeader(it, "__dlq.errors.message") },
@@ -399,7 +439,7 @@ export function RecordTable({
           </span>
           {hasDeadLetters && (
             <Action label="Redrive" denial={unselected}>
-              {(close) => <CopyRecords {...chosen} isRedrive close={close} />}
+              {(close) => <CopyRecords {...chosen} done={markRedriven} isRedrive close={close} />}
             </Action>
           )}
           <Action label="Copy to topic" denial={unselected}>

@@ -30,8 +30,8 @@ export function Schemas() {
       <Card>
         <Empty icon="schemas" title="No schema registry">
           <p>
-            Start this broker with --registry HOST:PORT, or set registry in the [console] section.
-            The console then also decodes Avro, Protobuf and JSON Schema records.
+            Pass --registry to this broker or console, or set registry in the [console] section. The
+            console then also decodes Avro, Protobuf and JSON Schema records.
           </p>
         </Empty>
       </Card>
@@ -92,6 +92,11 @@ export function Subject({ name }: { name: string }) {
           <>
             <Action label="Check or register a version">
               {(close) => <Register subject={name} current={shown.data} close={close} />}
+            </Action>
+            <Action label="Set compatibility">
+              {(close) => (
+                <SetCompatibility subject={name} current={poll.data?.compatibility} close={close} />
+              )}
             </Action>
             <Action label="Delete subject">
               {(close) => (
@@ -244,6 +249,45 @@ function Register({
         ) : (
           <Notice>The schema is compatible.</Notice>
         ))}
+    </Change>
+  );
+}
+
+const LEVELS: Record<string, string> = {
+  BACKWARD: "A new schema must read the records of the latest version.",
+  BACKWARD_TRANSITIVE: "A new schema must read the records of all versions.",
+  FORWARD: "The latest version must read the records of a new schema.",
+  FORWARD_TRANSITIVE: "All versions must read the records of a new schema.",
+  FULL: "Both backward and forward, with the latest version.",
+  FULL_TRANSITIVE: "Both backward and forward, with all versions.",
+  NONE: "Any schema is accepted, even one that breaks consumers.",
+};
+
+function SetCompatibility({
+  subject,
+  current,
+  close,
+}: Closable & { subject: string; current?: string | null }) {
+  const [level, setLevel] = useState(current ?? "BACKWARD");
+  const run = () =>
+    call("PUT", path`/subjects/${subject}/compatibility`, { level }).then(
+      () => `${subject} is now ${level}.`,
+    );
+  return (
+    <Change
+      title={`Set the compatibility of ${subject}`}
+      verb="Save"
+      command={useCli()("schema", "compatibility", subject, "--set", level)}
+      run={run}
+      close={close}
+    >
+      <Field
+        label="Level"
+        choices={Object.keys(LEVELS)}
+        hint={LEVELS[level]}
+        value={level}
+        set={setLevel}
+      />
     </Change>
   );
 }

@@ -11,16 +11,7 @@ import type {
   TopicRow,
 } from "../api-types";
 import { HistoryChart, ThroughputChart, useHistory } from "../components/chart";
-import {
-  Action,
-  Change,
-  Check,
-  type Closable,
-  Field,
-  curl,
-  useCli,
-  useForm,
-} from "../components/forms";
+import { Action, Change, Check, type Closable, Field, useCli, useForm } from "../components/forms";
 import {
   Badge,
   Card,
@@ -263,7 +254,7 @@ function Create({ close }: Closable) {
       <Field
         label="Settings"
         lines={2}
-        placeholder="retention.ms=86400000"
+        placeholder="retention.ms=7d"
         hint="Optional. One NAME=VALUE on each line."
         {...bind("settings")}
       />
@@ -277,6 +268,7 @@ const TABS = ["Records", "Partitions", "Settings"];
 
 export function Topic({ name }: { name: string }) {
   const poll = usePoll<TopicDetail>(path`/topics/${name}`);
+  const mayInspect = useMayInspect();
   const [tab, data, onCluster] = [currentTab(TABS), poll.data, useSession().operations];
   const denial = (operation: string) => lacks(data?.operations ?? [], operation, "this topic");
   return (
@@ -320,11 +312,13 @@ export function Topic({ name }: { name: string }) {
                 ["Retention", retention(data.topic)],
               ]}
             />
-            <div class="row wrap muted">
-              Producers: <Names names={data.topic.producers} href={to.client} most={5} />
-              <span aria-hidden="true">·</span>
-              Groups: <Names names={data.topic.groups} href={to.group} most={5} />
-            </div>
+            {mayInspect && (
+              <div class="row wrap muted">
+                Producers: <Names names={data.topic.producers} href={to.client} most={5} />
+                <span aria-hidden="true">·</span>
+                Groups: <Names names={data.topic.groups} href={to.group} most={5} />
+              </div>
+            )}
             {data.tier?.last_error && (
               <Notice tone="warning">Tiered storage fails: {visible(data.tier.last_error)}</Notice>
             )}
@@ -500,7 +494,13 @@ function DeleteRecords({ detail, close }: Closable & { detail: TopicDetail }) {
       verb="Delete records"
       confirm={name}
       isBlocked={selected.length === 0}
-      command={curl(resource, body)}
+      command={useCli()(
+        "topic",
+        "delete-records",
+        name,
+        !!form.partition && ["--partition", form.partition],
+        form.before ? ["--before-offset", form.before] : "--all",
+      )}
       run={run}
       close={close}
     >
@@ -541,9 +541,9 @@ function Delete({ topic, close }: Closable & { topic: TopicRow }) {
     >
       <Notice tone="warning">
         This deletes {plural(topic.partitions, "partition")} with{" "}
-        {plural(topic.offsets ?? 0, "offset")}. The topic has{" "}
-        {plural(topic.producers.length, "connected producer")} and{" "}
-        {plural(topic.groups.length, "group")}.
+        {plural(topic.offsets ?? 0, "offset")}.{" "}
+        {useMayInspect() &&
+          ` The topic has ${plural(topic.producers.length, "connected producer")} and ${plural(topic.groups.length, "group")}.`}
       </Notice>
     </Change>
   );

@@ -58,8 +58,16 @@ test("topics, records, groups, transactions and schemas", async () => {
   await change(page, "Delete records", { "Type orders to confirm": "orders" }, "Delete records");
   assert.equal((await get("/topics/orders/count")).count, 0);
 
+  await dev.cli(["consume", "copies", "--group", "billing", "--exit"]);
   await visit(page, dev.url, "groups/billing?tab=settings");
   await change(page, inRow(page, "share.auto.offset.reset", "Edit"), { Value: "earliest" }, "Save");
+  await change(
+    page,
+    "Delete offsets",
+    { Topic: "copies", "Type copies to confirm": "copies" },
+    "Delete",
+  );
+  assert.deepEqual((await get("/groups/billing")).group.topics, ["orders"]);
   await change(page, "Delete group", { "Type billing to confirm": "billing" }, "Delete");
   assert.equal((await get("/groups")).total, 0);
 
@@ -87,6 +95,8 @@ test("topics, records, groups, transactions and schemas", async () => {
   const [{ value }] = (await get("/topics/orders/records")).records;
   assert.deepEqual([value.format, /9007199254740993/.test(value.text)], ["PROTOBUF", true]);
   await visit(page, dev.url, "schemas/orders-value");
+  await change(page, "Set compatibility", { Level: "FULL" }, "Save");
+  assert.equal((await get("/subjects/orders-value")).compatibility, "FULL");
   const confirmation = { "Type orders-value to confirm": "orders-value" };
   await change(page, "Delete subject", confirmation, "Delete");
   assert.equal((await get("/subjects")).total, 0);
@@ -114,6 +124,18 @@ test("users, ACLs and quotas", async () => {
   assert.equal((await get("/acls")).acls[0].pattern, "prefixed");
   await change(page, "Remove", {}, "Remove");
   assert.equal((await get("/acls")).total, 0);
+  await change(
+    page,
+    "Allow a producer or consumer",
+    { User: "bob", Role: "consumer", Topic: "a", Group: "g" },
+    "Add",
+  );
+  assert.deepEqual((await get("/acls")).acls.map((it) => `${it.operation} ${it.name}`).sort(), [
+    "read /subjects/a-key",
+    "read /subjects/a-value",
+    "read a",
+    "read g",
+  ]);
 
   await visit(page, dev.url, "access?tab=quotas");
   const rate = "Produce (producer_byte_rate)";

@@ -145,7 +145,14 @@ export function IncidentDetail({ id, close }: Closable & { id: string }) {
           const trace = incident.slowest[Number(index)];
           return (
             <>
-              <Notice tone="warning">{sentence(incident.explanation)}</Notice>
+              <Notice tone="warning">
+                {sentence(incident.explanation)}
+                {incident.advice && (
+                  <p>
+                    <b>What to do:</b> {incident.advice.replaceAll("`", "'")}
+                  </p>
+                )}
+              </Notice>
               {incident.slowest.length > 1 && (
                 <div class="row">
                   <span class="muted">The slowest of {plural(incident.victims, "request")}:</span>

@@ -1,8 +1,15 @@
 // Producing, copying, counting, exporting and importing. Values are never parsed as JSON here.
 
 import { useEffect, useState } from "preact/hooks";
-import { type Params, call, get, path, query, send, usePoll } from "../../api";
-import type { Payload, RecordCount, RecordRow, SubjectList, Written } from "../../api-types";
+import { type Params, type Reply, call, get, path, query, send, usePoll } from "../../api";
+import type {
+  Payload,
+  RecordCount,
+  RecordRow,
+  SampleRecord,
+  SubjectList,
+  Written,
+} from "../../api-types";
 import {
   Change,
   Check,
@@ -11,13 +18,15 @@ import {
   Field,
   curl,
   saveFile,
+  toast,
   useCli,
   useForm,
 } from "../../components/forms";
-import { Badge, Loaded, Notice } from "../../components/layout";
+import { Badge, Loaded, Notice, Warnings } from "../../components/layout";
 import { Table } from "../../components/table";
 import { bytes, count, pairs, plural, quote, sentence } from "../../format";
 import { useSession } from "../../session";
+import { useFormats } from "./formats";
 
 type OfTopic = Closable & { topic: string };
 type Data = string | { base64: string } | null;
@@ -32,10 +41,23 @@ async function produce(topic: string, body: unknown) {
 const ENCODINGS: [string, string][] = [
   ["text", "Text"],
   ["hex", "Hexadecimal"],
+  ["int32", "Integer (32 bits)"],
+  ["int64", "Long (64 bits)"],
   ["null", "Null"],
 ];
 
 function encode(text: string, encoding: string): Data {
+  if (encoding.startsWith("int")) {
+    const bits = Number(encoding.slice(3));
+    if (!/^-?\d+$/.test(text.trim()) || BigInt.asIntN(bits, BigInt(text)) !== BigInt(text))
+      throw new Error(`Enter a whole number that fits into ${bits} bits.`);
+    return encode(
+      BigInt.asUintN(bits, BigInt(text))
+        .toString(16)
+        .padStart(bits / 4, "0"),
+      "hex",
+    );
+  }
   if (encoding !== "hex") return encoding === "null" ? null : text;
   const digits = text.replace(/\s/g, "");
   if (!/^([0-9a-f]{2})*$/i.test(digits))
@@ -54,23 +76,43 @@ const encodingOf = (payload: Payload | null) =>
 
 export function Produce({ topic, original, close }: OfTopic & { original?: RecordRow }) {
   const cli = useCli();
+  const [{ has_registry }, formats] = [useSession(), useFormats(topic)];
   const listed = usePoll<SubjectList>(
-    useSession().has_registry ? `/subjects${query({ q: `${topic}-`, limit: 1000 })}` : null,
+    has_registry ? `/subjects${query({ q: `${topic}-`, limit: 1000 })}` : null,
     0,
   );
+  const hasSchema = (part: string) =>
+    listed.data?.subjects.some((it) => it.subject === `${topic}-${part}`);
+  const usual = (part: string, chosen: string) =>
+    ENCODINGS.some(([it]) => it === chosen)
+      ? chosen
+      : chosen
+        ? "hex"
+        : hasSchema(part)
+          ? "schema"
+          : "text";
   const choices = (part: string, current: string): [string, string][] => {
-    const isKnown =
-      current === "schema" || listed.data?.subjects.some((it) => it.subject === `${topic}-${part}`);
+    const isKnown = current === "schema" || hasSchema(part);
     return isKnown ? [["schema", `JSON, encoded with ${topic}-${part}`], ...ENCODINGS] : ENCODINGS;
   };
-  const [form, bind] = useForm({
+  const [typed, bind] = useForm({
     key: original?.key?.text ?? "",
-    keyAs: original?.key ? encodingOf(original.key) : "text",
+    keyAs: original?.key ? encodingOf(original.key) : "",
     value: original?.value?.text ?? "",
-    valueAs: original ? encodingOf(original.value) : "text",
+    valueAs: original ? encodingOf(original.value) : "",
     headers: "",
     partition: "",
   });
+  const form = {
+    ...typed,
+    keyAs: typed.keyAs || usual("key", formats.key_format),
+    valueAs: typed.valueAs || usual("value", formats.value_format),
+  };
+  const insertSample = () =>
+    get<SampleRecord>(path`/subjects/${`${topic}-value`}/sample`).then(
+      (it) => bind("value").set(it.text),
+      (error) => toast(error.message),
+    );
   const [keepsHeaders, setKeepsHeaders] = useState(true);
   const body = () => {
     const kept = (keepsHeaders ? (original?.headers ?? []) : []).map((it) => ({
@@ -106,13 +148,37 @@ export function Produce({ topic, original, close }: OfTopic & { original?: Recor
     return `Produced to partition ${partition} at offset ${offset}.`;
   };
   return (
-    <Change title={`Produce to ${topic}`} verb="Produce" command={command} run={run} close={close}>
+    <Change
+      title={`Produce to ${topic}`}
+      verb="Produce"
+      isBlocked={has_registry && !listed.data && !listed.error}
+      command={command}
+      run={run}
+      close={close}
+    >
       <div class="fields">
         <Field label="Key" placeholder="No key" {...bind("key")} />
-        <Field label="Key format" choices={choices("key", form.keyAs)} {...bind("keyAs")} />
+        <Field
+          label="Key format"
+          choices={choices("key", form.keyAs)}
+          {...bind("keyAs")}
+          value={form.keyAs}
+        />
       </div>
       {form.valueAs !== "null" && (
         <Field label="Value" lines={6} placeholder={'{"id": 1}'} {...bind("value")} />
+      )}
+      {form.valueAs === "schema" && !form.value && (
+        <div class="row">
+          <button type="button" onClick={insertSample}>
+            Insert a sample record
+          </button>
+        </div>
+      )}
+      {listed.error && (
+        <Notice tone="warning">
+          Whether this topic has a schema is not known. {sentence(listed.error.message)}
+        </Notice>
       )}
       <div class="fields">
         <Field
@@ -124,6 +190,7 @@ export function Produce({ topic, original, close }: OfTopic & { original?: Recor
               : undefined
           }
           {...bind("valueAs")}
+          value={form.valueAs}
         />
         <Field label="Partition" digits placeholder="By key" {...bind("partition")} />
       </div>
@@ -173,7 +240,7 @@ export function CopyRecords({
   isRedrive,
   done,
   close,
-}: OfTopic & { positions: string[]; isRedrive?: boolean; done: () => void }) {
+}: OfTopic & { positions: string[]; isRedrive?: boolean; done: (written: string[]) => void }) {
   const [to, setTo] = useState("");
   const resource = path`/topics/${topic}/${isRedrive ? "redrive" : "copy"}`;
   // The selection is cleared before the dialog closes. The copies keep the order of their partition.
@@ -183,21 +250,26 @@ export function CopyRecords({
       .map(([partition, offset]) => ({ partition: Number(partition), offset }))
       .sort((a, b) => a.partition - b.partition || Number(BigInt(a.offset) - BigInt(b.offset))),
   );
-  const body = isRedrive ? { records } : { records, to };
   const preview = usePoll<Written>(isRedrive ? resource : null, 0, (signal) =>
-    call("POST", resource, { ...body, dry_run: true }, signal),
+    call("POST", resource, { records, dry_run: true }, signal),
   );
+  const original = preview.data?.records.find((it) => !it.error)?.topic;
+  const body = { records, to: isRedrive ? original : to };
   const run = async () => {
     const result = await call<Written>("POST", resource, body);
     const written = result.records.filter((it) => it.offset !== null).length;
-    done();
+    done(
+      records
+        .filter((_, at) => result.records[at].offset !== null)
+        .map((it) => `${it.partition}/${it.offset}`),
+    );
     return `Wrote ${count(written)} of ${plural(records.length, "record")}. ${result.warnings.join(" ")}`;
   };
   return (
     <Change
       title={`${isRedrive ? "Redrive" : "Copy"} ${plural(records.length, "record")}`}
       verb={isRedrive ? "Redrive" : "Copy"}
-      isBlocked={isRedrive && !preview.data?.records.some((it) => !it.error)}
+      isBlocked={isRedrive && !original}
       command={curl(resource, body)}
       run={run}
       close={close}
@@ -205,8 +277,8 @@ export function CopyRecords({
       {isRedrive ? (
         <>
           <Notice tone="warning">
-            Every group that reads the original topic gets these records again, not only the group
-            that rejected them. The dead letters stay in {topic}.
+            Every group that reads <b>{original ?? "the original topic"}</b> gets these records
+            again, not only the group that rejected them. The dead letters stay in {topic}.
           </Notice>
           <Loaded poll={preview}>
             {(data) => (
@@ -222,8 +294,10 @@ export function CopyRecords({
                     name: "Goes to",
                     class: "fill",
                     cell: (it) =>
-                      it.error ? (
-                        <Badge tone="warning">skipped: {it.error}</Badge>
+                      it.error || it.topic !== original ? (
+                        <Badge tone="warning">
+                          skipped: {it.error ?? `it belongs to ${it.topic}`}
+                        </Badge>
                       ) : (
                         `${it.topic}, partition ${it.partition ?? "by key"}`
                       ),
@@ -253,15 +327,17 @@ export function Count({ topic, selection, close }: OfTopic & { selection: Params
     isDone?: boolean;
     error?: string;
   }>({ total: 0 });
+  const [warnings, setWarnings] = useState<string[]>([]);
   useEffect(() => {
     const counting = new AbortController();
     (async () => {
       for (let total = 0, cursor: string | null = ""; cursor !== null;) {
-        const part: RecordCount = await get<RecordCount>(
+        const part: Reply<RecordCount> = await get<RecordCount>(
           path`/topics/${topic}/count` + query({ ...selection, cursor }),
           counting.signal,
         );
         [total, cursor] = [total + part.count, part.cursor];
+        setWarnings((old) => [...new Set([...old, ...part.warnings])]);
         setState({ total, left: part.remaining_offsets, isDone: cursor === null });
       }
     })().catch((error) => setState({ total: 0, error: error.message }));
@@ -279,9 +355,8 @@ export function Count({ topic, selection, close }: OfTopic & { selection: Params
             : `so far, with ${count(state.left)} offsets left to read…`}
         </p>
       )}
-      <p class="muted">
-        Counting reads every record, so the result is exact. Closing this dialog stops it.
-      </p>
+      <Warnings warnings={warnings} />
+      <p class="muted">Counting reads every record. Closing this dialog stops it.</p>
     </Dialog>
   );
 }
@@ -294,6 +369,7 @@ export function Export({ topic, selection, close }: OfTopic & { selection: Param
   const resource = path`/topics/${topic}/export`;
   const run = async (signal: AbortSignal) => {
     const parts: Blob[] = [];
+    let undecoded = 0;
     for (let cursor: string | null = "", total = 0; cursor !== null;) {
       const response = await send(
         "GET",
@@ -303,11 +379,16 @@ export function Export({ topic, selection, close }: OfTopic & { selection: Param
       );
       parts.push(await response.blob());
       cursor = response.headers.get("Corelog-Cursor");
+      undecoded += Number(response.headers.get("Corelog-Undecoded"));
       setSize((total += parts.at(-1)!.size));
       if (total > MAX_EXPORT_BYTES)
         throw new Error("The export exceeds 1 GiB. Narrow the selection, or use the command.");
     }
     saveFile(`${topic}.jsonl`, new Blob(parts));
+    if (undecoded > 0)
+      throw new Error(
+        `The file is saved, but matches may be missing: ${count(undecoded)} keys or values could not be decoded.`,
+      );
     return `Exported ${topic}.jsonl.`;
   };
   return (

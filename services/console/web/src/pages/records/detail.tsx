@@ -11,6 +11,7 @@ import { Table } from "../../components/table";
 import { bytes, count, dateTime, visible, zone } from "../../format";
 import { Preview } from "../records";
 import { Edit } from "./actions";
+import { useFormats } from "./formats";
 
 /** Rows of 16 bytes, with their position and their ASCII characters. */
 function hexDump(hex: string, start: number): string {
@@ -69,7 +70,9 @@ function Part({
       </div>
       {payload?.decode_error && (
         <Notice>
-          The data seems to use schema {payload.schema_id}, but was not decoded:{" "}
+          {payload.schema_id
+            ? `The data seems to use schema ${payload.schema_id}, but was not decoded: `
+            : "The data does not have the chosen format: "}
           {visible(payload.decode_error)}
         </Notice>
       )}
@@ -97,7 +100,7 @@ export function RecordDetail({
   // `starts` has the start of each piece of the value up to the current one.
   const [{ view, starts }, setState] = useState({ view: "decoded", starts: [0] });
   const start = starts.at(-1)!;
-  const poll = usePoll<RecordRow>(resource + query({ view, start }), 0);
+  const poll = usePoll<RecordRow>(resource + query({ view, start, ...useFormats(topic) }), 0);
   return (
     <Dialog title={`Partition ${partition}, offset ${offset}`} kind="drawer" close={close}>
       <Loaded poll={poll}>

@@ -1,0 +1,38 @@
+#!/usr/bin/env bash
+# Slow: a cluster from `cluster init` has a console and a registry, and gains a host.
+. "$(dirname "$0")/../common.sh"
+unset CORELOG_BOOTSTRAP
+net=127.9.$((base / 50 % 250))
+node() { start n$1 server --config cluster/node-$1/server.toml --shards 1 --memory 64MiB; }
+api() { curl -s --noproxy '*' --cacert cluster/admin/ca.pem "${@:2}" "https://$net.4:8080/api/v1/$1"; }
+expect 0 'sign in at' corelog cluster init $net.{1,2,3} --data-dir data
+node 1; node 2; node 3
+ready n1 && ready n2 && ready n3 || exit 2
+expect 0 saved corelog profile create secure --config cluster/admin/client.toml
+export CORELOG_PROFILE=secure
+eventually 0 '^healthy' corelog cluster health
+eventually 0 created corelog topic create orders -p 8
+echo '"long"' >order.avsc
+eventually 0 registered corelog schema register orders-value order.avsc
+
+echo secret >password
+expect 0 'created user shop' corelog user create shop --password-file password
+expect 0 added corelog acl create --allow shop --producer --consumer --topic orders --group g
+shop=(--user shop --user-password-file password)
+produce() { echo 7 | corelog produce orders --schema "${shop[@]}" --mechanism plain; }
+eventually 0 produced produce
+expect 0 '^7$' corelog consume orders --group g --decode --exit "${shop[@]}" --mechanism scram-sha-256
+expect 0 '^0$' json .lag group list "${shop[@]}"
+system_cas() { env -u CORELOG_PROFILE "$@" "$bin" topic list --tls -b $net.1:9093 "${shop[@]}"; }
+expect 1 certificate system_cas
+expect 0 orders system_cas SSL_CERT_FILE=cluster/admin/ca.pem
+
+expect 1 'listed twice' corelog cluster add-host $net.2
+expect 0 node-4 corelog cluster add-host $net.4
+node 4; ready n4 || fail "the new node did not start"
+eventually 0 'broker 4 holds no replicas' corelog cluster health
+expect 0 . corelog cluster reassign
+expect 0 '^true$' json '.brokers[3].replicas > 0' cluster describe
+! grep WARN n4.log | grep -i setting || fail "the new node warns about its settings"
+eventually 0 '"error_code":401' api topics
+eventually 0 orders-value api subjects -u shop:secret
