@@ -14,6 +14,8 @@ export function useRoute(): string[] {
   useEffect(() => {
     const update = () => setHash(location.hash);
     addEventListener("hashchange", update);
+    // The URL may have changed between the first render and this effect.
+    update();
     return () => removeEventListener("hashchange", update);
   }, []);
   try {

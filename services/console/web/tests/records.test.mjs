@@ -34,6 +34,29 @@ test("the types of the front end match the API", async () => {
   assert.equal(readFileSync(TYPES_FILE, "utf8"), await generateTypes(dev.url), "run api-types.mjs");
 });
 
+test("a count decodes the records of many schema versions", async () => {
+  await create("versions");
+  for (const version of numbers(20)) {
+    const added = numbers(version).map((it) => ({ name: `f${it}`, type: "null", default: null }));
+    const schema = JSON.stringify({
+      type: "record",
+      name: "V",
+      fields: [{ name: "n", type: "int" }, ...added],
+    });
+    await dev.api("POST", "/subjects/versions-value/versions", { schema });
+    await produce("versions", [{ value: '{"n":7}' }], { value_subject: "versions-value" });
+  }
+  let total = 0;
+  for (let cursor = ""; cursor !== null;) {
+    const page = await dev.api(
+      "GET",
+      `/topics/versions/count?${new URLSearchParams({ path: "$.n == 7", cursor })}`,
+    );
+    [total, cursor] = [total + page.count, page.cursor];
+  }
+  assert.equal(total, 20);
+});
+
 test("64-bit numbers survive view, search and export, also in Avro", async () => {
   const texts = ["9007199254740992", "9007199254740993", "9223372036854775807"].map(
     (id) => `{"id":${id}}`,
