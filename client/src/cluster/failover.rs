@@ -14,7 +14,7 @@ use crate::wire::Peer;
 
 /// How long an attempt runs alone before the next one starts beside it, as in RFC 8305.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(750);
-/// How long a slow address is tried last.
+/// How long an address stays at the end of the connection order after a slow response.
 const SLOW_TIME: Duration = Duration::from_secs(30);
 
 /// Why an address is tried after the others.

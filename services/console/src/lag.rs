@@ -10,7 +10,7 @@ use crate::request::Request;
 use crate::sessions::SessionKey;
 
 const SAMPLE_INTERVAL_MS: i64 = 4_000;
-/// A diagnosis uses the newest sample that is this old, or else the oldest.
+/// The current sample is compared with the newest one of at least this age, or else the oldest.
 const PREFERRED_WINDOW_MS: i64 = 20_000;
 const SAMPLE_LIFETIME_MS: i64 = 120_000;
 const MAX_BYTES: usize = 32 << 20;

@@ -32,7 +32,7 @@ pub enum Deserializer {
 }
 
 impl Deserializer {
-    /// The names that [`Self::named`] accepts, for a message.
+    /// The names that [`Self::named`] accepts, as a list for error messages.
     pub const NAMES: &str = "text, hex, int16, int32, int64, float, double, uuid";
 
     /// Returns the format with one of [`Self::NAMES`], or with Java's name of an integer type.

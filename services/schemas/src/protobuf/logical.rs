@@ -55,7 +55,7 @@ pub(super) fn visit(
     Ok(())
 }
 
-/// A value without such a form, such as a date without a year, keeps its fields.
+/// A value that has no text form, such as a date without a year, stays a JSON object.
 pub(super) fn to_readable(name: &str, value: &mut Json) -> Result<()> {
     let number = |field| value.get(field)?.as_number::<i32>();
     let small = |field| i8::try_from(number(field)?).ok();
