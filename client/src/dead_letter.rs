@@ -4,14 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::batch::records::Headers;
 
-use crate::{Admin, ClientError, Header};
+use crate::{
+    Admin, ClientError, Delivery, ErrorCode, Fetched, Header, Producer, Record, SendError,
+};
 
 const HEADER_PREFIX: &[u8] = b"__dlq.errors.";
 
 /// A copy of a rejected record, and the position of its original.
 ///
 /// Any producer of the dead-letter queue can set the headers. Before writing the record to `topic`,
-/// read the original and check it with [`Self::is_copy_of`].
+/// check it with [`Self::verify`] or [`Self::is_copy_of`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeadLetter {
     /// The topic of the original.
@@ -46,7 +48,10 @@ impl DeadLetter {
             str::from_utf8(named.last()?.value?).ok()
         };
         let topic = field("topic").ok_or("not a dead letter")?.to_owned();
-        value.or(key).ok_or("the dead letter has no copy of the value; see errors.deadletterqueue.copy.record.enable")?;
+        value.or(key).ok_or(
+            "the dead letter has no copy of the value; see \
+             errors.deadletterqueue.copy.record.enable",
+        )?;
         let value = value.map(Vec::from);
         let position = || field("partition")?.parse().ok().zip(field("offset")?.parse().ok());
         let (partition, offset) = position().ok_or("not a dead letter")?;
@@ -69,9 +74,61 @@ impl DeadLetter {
                 .eq(self.record_headers().map(|it| (it.key, it.value)))
     }
 
+    /// Reads the original. The inner error says why this is not a copy of a readable record.
+    ///
+    /// # Errors
+    /// As [`Admin::fetch_committed`], if a later attempt may succeed.
+    pub async fn verify(&self, admin: &Admin) -> Result<Result<(), String>, ClientError> {
+        let Self { topic, partition, offset, .. } = self;
+        let original = format!("its original, offset {offset} of {topic}:{partition},");
+        let fetched = match admin.fetch_committed((topic, *partition), *offset, 1).await {
+            Ok(found) => found.and_then(|(fetched, _)| fetched),
+            Err(error) if is_permanent(&error) => {
+                return Ok(Err(format!("{original} cannot be read: {error}")));
+            }
+            Err(error) => return Err(error),
+        };
+        Ok(match fetched.iter().flat_map(Fetched::records).next() {
+            Some(it) if it.offset == *offset && self.is_copy_of(it.key, it.value, &it.headers) => {
+                Ok(())
+            }
+            _ => Err(format!("{original} differs from it or is not committed")),
+        })
+    }
+
+    /// Appends the record to the partition of its original, and waits for the acknowledgement.
+    ///
+    /// # Errors
+    /// As [`Producer::send`].
+    pub async fn redrive(&self, producer: &Producer) -> Result<Delivery, SendError> {
+        let record = Record {
+            topic: &self.topic,
+            partition: Some(self.partition),
+            key: self.key.as_deref(),
+            value: self.value.as_deref(),
+            headers: &Vec::from_iter(self.record_headers()),
+            timestamp_ms: None,
+        };
+        producer.send(record).await?.await
+    }
+
     /// Returns the headers as a producer takes them.
     pub fn record_headers(&self) -> impl Iterator<Item = Header<'_>> {
         self.headers.iter().map(|(key, value)| Header { key, value: value.as_deref() })
+    }
+}
+
+/// Whether a read fails because of the position or the principal, and not because of an outage.
+fn is_permanent(error: &ClientError) -> bool {
+    use ErrorCode::{InvalidTopicException, OffsetOutOfRange, TopicAuthorizationFailed};
+    match error {
+        ClientError::Rejected { code, .. } => {
+            matches!(code, InvalidTopicException | OffsetOutOfRange | TopicAuthorizationFailed)
+        }
+        ClientError::NoSuchTopic(_)
+        | ClientError::NoSuchPartition { .. }
+        | ClientError::Config(_) => true,
+        ClientError::Channel(_) | ClientError::NoLeader { .. } | ClientError::Closed => false,
     }
 }
 

@@ -8,8 +8,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use metadata::acl::Operation;
+use protocol::ErrorCode;
 
 use super::{Admin, ApiStatus, GroupKind, OffsetQuery, check_topic_status};
+use crate::Fetched;
 use crate::call::{EARLIEST, FetchLimits, FetchPart, LATEST, MAX_TIMESTAMP, OffsetPart};
 use crate::config::Isolation;
 use crate::error::ClientError;
@@ -127,6 +129,43 @@ impl Admin {
         check_topic_status(topic.name(), ApiStatus { error: part.error, message: None })?;
         let aborted = part.aborted.iter().map(|it| (it.producer_id, it.first_offset)).collect();
         Ok(FetchedBatches { batches: part.records, aborted })
+    }
+
+    /// Reads about `bytes_max` bytes of committed records from `offset`, and follows a change of
+    /// the leader. Returns the records and the next offset to read, or `None` if `offset` is not
+    /// below the last stable offset.
+    ///
+    /// # Errors
+    /// As [`Self::fetch_batches`]; also [`ClientError::Rejected`] if a batch is invalid or does not
+    /// arrive in time.
+    pub async fn fetch_committed(
+        &self,
+        (topic, partition): (&str, i32),
+        offset: i64,
+        bytes_max: i32,
+    ) -> Result<Option<(Option<Fetched>, i64)>, ClientError> {
+        let fetch = BatchFetch { partition, offset, isolation: Isolation::Committed, bytes_max };
+        let attempt = async || self.fetch_batches(&*self.cluster.topic(topic).await?, fetch).await;
+        let stable =
+            async || self.list_offset(topic, partition, OffsetQuery::LatestCommitted).await;
+        let found = match attempt().await {
+            Ok(found) => found,
+            Err(_) => {
+                // Unlike a fetch, `list_offset` retries until it has found the current leader.
+                stable().await?;
+                attempt().await?
+            }
+        };
+        let failure = |code, reason: &str| {
+            let message = format!("cannot read offset {offset} of {topic}:{partition}: {reason}");
+            ClientError::Rejected { code, message: Some(message) }
+        };
+        match Fetched::from_batches((topic, partition), &found.batches, &found.aborted, offset) {
+            Err(reason) => Err(failure(ErrorCode::CorruptMessage, &reason)),
+            Ok((fetched, Some(next))) if next > offset => Ok(Some((fetched, next))),
+            Ok(_) if Some(offset) >= stable().await?.offset => Ok(None),
+            Ok(_) => Err(failure(ErrorCode::RequestTimedOut, "timed out")),
+        }
     }
 
     /// Returns the operations that the principal may perform on `resource` (KIP-430). The list is

@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use clap::Args;
 use client::{
-    Admin, BatchFetch, ClientError, Cluster, DeadLetter, Fetched, Isolation, OffsetQuery, Producer,
-    ProducerConfig, Record, RecordView, RedriveFilter,
+    Admin, Cluster, DeadLetter, Fetched, OffsetQuery, Producer, ProducerConfig, RecordView,
+    RedriveFilter,
 };
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use serde_json::json;
@@ -107,14 +107,23 @@ impl CommonArgs {
             };
             let (start, end) =
                 (find(OffsetQuery::Earliest).await?.unwrap_or(0), find(end).await?.unwrap_or(0));
-let is_dated = async |offset| {
-let last = admin.oldest_unread(&[client::GroupOffset { topic: self.name.clone(), partition, offset }]).await;
-last.values().all(|it| it.timestamp_ms.is_some() || it.is_absent)
-};
+            let is_dated = async |offset| {
+                let last = admin
+                    .oldest_unread(&[client::GroupOffset {
+                        topic: self.name.clone(),
+                        partition,
+                        offset,
+                    }])
+                    .await;
+                last.values().all(|it| it.timestamp_ms.is_some() || it.is_absent)
+            };
             let position = match (time, offset) {
                 (Some(time), _) => match find(time).await? {
                     None if start < end && !is_dated(end - 1).await => {
-                        return Err(CliError::Usage(format!("the last record of partition {partition} has no readable timestamp; select by offset")));
+                        return Err(CliError::Usage(format!(
+                            "the last record of partition {partition} has no readable timestamp; \
+                             select by offset"
+                        )));
                     }
                     found => Some(found.map_or(end, |it| it.min(end).max(start))),
                 },
@@ -178,43 +187,10 @@ pub(super) async fn delete(
     Ok(())
 }
 
-/// Fetches committed records from `offset`. Also returns the next offset to fetch.
-async fn fetch(
-    cluster: &Cluster,
-    topic: &str,
-    partition: i32,
-    offset: i64,
-    bytes_max: i32,
-) -> Result<(Option<Fetched>, i64), CliError> {
-    let fetch = BatchFetch { partition, offset, isolation: Isolation::Committed, bytes_max };
-    let admin = Admin::new(cluster);
-    let attempt = async || admin.fetch_batches(&*cluster.topic(topic).await?, fetch).await;
-    let found = match attempt().await {
-        Ok(found) => found,
-        Err(_) => {
-            // This waits for a new leader.
-            admin.list_offset(topic, partition, OffsetQuery::Latest).await?;
-            attempt().await?
-        }
-    };
-    let parsed = Fetched::from_batches((topic, partition), &found.batches, &found.aborted, offset);
-    match parsed.map_err(CliError::Unfinished)? {
-        (fetched, Some(next)) if next > offset => Ok((fetched, next)),
-        _ if Some(offset)
-            >= admin.list_offset(topic, partition, OffsetQuery::LatestCommitted).await?.offset =>
-        {
-            Err(CliError::Usage("it is not committed".to_owned()))
-        }
-        _ => Err(CliError::Unfinished(format!(
-            "timed out reading offset {offset} of {topic}:{partition}"
-        ))),
-    }
-}
-
 /// Parses a dead letter and compares it with its original. The inner error is the reason to skip
-/// it. The outer one may pass, so the command stops there and can be resumed.
+/// it. The outer one may be temporary, so the command stops there and can be resumed.
 async fn verified(
-    cluster: &Cluster,
+    admin: &Admin,
     to: &[String],
     filter: &mut RedriveFilter,
     record: &RecordView<'_>,
@@ -224,25 +200,10 @@ async fn verified(
         Ok(copy) => return Ok(Err(format!("--to does not name its topic, {}", copy.topic))),
         Err(reason) => return Ok(Err(reason.to_owned())),
     };
-    let DeadLetter { topic, partition, offset, .. } = &copy;
-    let original = format!("its original, offset {offset} of {topic}:{partition},");
-    let fetched = match fetch(cluster, topic, *partition, *offset, 1).await {
-        Ok((fetched, _)) => fetched,
-        Err(
-            error @ (CliError::Unfinished(_)
-            | CliError::Client(ClientError::Channel(_) | ClientError::NoLeader { .. })),
-        ) => {
-            return Err(error);
-        }
-        Err(error) => return Ok(Err(format!("{original} cannot be read: {error}"))),
-    };
-    let first = fetched.iter().flat_map(Fetched::records).next();
-    if !first
-        .is_some_and(|it| it.offset == *offset && copy.is_copy_of(it.key, it.value, &it.headers))
-    {
-        return Ok(Err(format!("{original} differs from it or is not committed")));
+    if let Err(reason) = copy.verify(admin).await? {
+        return Ok(Err(reason));
     }
-    Ok(filter.reason_to_skip(&Admin::new(cluster), &copy).await?.map_or(Ok(copy), Err))
+    Ok(filter.reason_to_skip(admin, &copy).await?.map_or(Ok(copy), Err))
 }
 
 pub(super) async fn redrive(
@@ -258,6 +219,7 @@ pub(super) async fn redrive(
         ..ProducerConfig::default()
     };
     let (producer, mut filter) = (Producer::new(cluster, config)?, RedriveFilter::default());
+    let admin = Admin::new(cluster);
     let (limit, mut seen, mut skipped) = (args.count.unwrap_or(usize::MAX), 0, 0);
     for (partition, all, from) in args
         .common
@@ -266,7 +228,9 @@ pub(super) async fn redrive(
     {
         let mut position = from.unwrap_or(all.start);
         while position < all.end && seen < limit {
-            let (fetched, next) = fetch(cluster, name, partition, position, FETCH_BYTES).await?;
+            let found = admin.fetch_committed((name, partition), position, FETCH_BYTES).await?;
+            let truncated = || format!("{name}:{partition} now ends at offset {position}");
+            let (fetched, next) = found.ok_or_else(|| CliError::Unfinished(truncated()))?;
             for record in fetched
                 .iter()
                 .flat_map(Fetched::records)
@@ -274,20 +238,21 @@ pub(super) async fn redrive(
                 .take(limit - seen)
             {
                 let (offset, copy) =
-                    (record.offset, verified(cluster, &args.to, &mut filter, &record).await?);
+                    (record.offset, verified(&admin, &args.to, &mut filter, &record).await?);
                 let outcome = match &copy {
                     Err(reason) => format!("skipped: {}", printable(reason)),
                     Ok(it) if *dry_run => {
                         format!("would be written to {}:{}", it.topic, it.partition)
                     }
                     Ok(it) => {
-                        // One at a time, so that the output shows where to resume after a failure.
+                        // Records are written one at a time, so that after a failure the
+                        // output shows where to resume.
                         let failed = |error| {
                             CliError::Unfinished(format!(
                                 "{name}:{partition} offset {offset}: {error}"
                             ))
                         };
-                        send(&producer, it).await.map_err(failed)?;
+                        it.redrive(&producer).await.map_err(failed)?;
                         format!("written to {}:{}", it.topic, it.partition)
                     }
                 };
@@ -314,16 +279,4 @@ pub(super) async fn redrive(
         crate::support::print::note!("no dead letter is selected");
     }
     Ok(())
-}
-
-async fn send(producer: &Producer, copy: &DeadLetter) -> Result<(), client::SendError> {
-    let record = Record {
-        topic: &copy.topic,
-        partition: Some(copy.partition),
-        key: copy.key.as_deref(),
-        value: copy.value.as_deref(),
-        headers: &Vec::from_iter(copy.record_headers()),
-        timestamp_ms: None,
-    };
-    producer.send(record).await?.await.map(drop)
 }
