@@ -45,9 +45,9 @@ struct SessionInfo {
 pub(crate) async fn get_session(request: &Request) -> Result<Response> {
     let operations = request.operations(AuthorizedResource::Cluster).await?;
     let (is_corelog, mut health) = (request.admin.has_inspect().await?, None);
-    // With Kafka's APIs, the check takes a request for each topic.
+    // Every page polls this route, and a health check of Apache Kafka takes a request per topic.
     if is_corelog && operations.contains(&"describe") {
-        health = request.identity.health().await.ok();
+        health = request.optional("the cluster's health", request.identity.health().await);
     }
     let (config, cluster) = (&request.console.config, request.identity.queries.view());
     let own = cluster.brokers.iter().find(|it| it.id == config.broker_id);

@@ -6,7 +6,16 @@ import { call, refresh, usePoll } from "./api";
 import type { ClusterList, SessionInfo } from "./api-types";
 import { Field, Select, useForm } from "./components/forms";
 import { Icon, type IconName } from "./components/icon";
-import { Badge, Card, Empty, Loaded, NeedsDescribe, Notice, PageHeader } from "./components/layout";
+import {
+  Badge,
+  Card,
+  Empty,
+  Loaded,
+  NeedsDescribe,
+  Notice,
+  PageHeader,
+  Warnings,
+} from "./components/layout";
 import { Palette } from "./components/palette";
 import { plural, sentence, visible } from "./format";
 import { Access } from "./pages/access";
@@ -183,6 +192,7 @@ function Frame() {
             <b>No broker reaches a controller.</b> Pages may be out of date, and changes fail.
           </Notice>
         )}
+        <Warnings warnings={session.warnings} />
         {page?.needsDescribe ? <NeedsDescribe title={page.title}>{view}</NeedsDescribe> : view}
       </main>
       {isSearching && <Palette pages={PAGES} close={() => setSearching(false)} />}

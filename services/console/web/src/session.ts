@@ -2,9 +2,10 @@
 
 import { createContext } from "preact";
 import { useContext } from "preact/hooks";
+import type { Reply } from "./api";
 import type { SessionInfo } from "./api-types";
 
-export const Session = createContext<SessionInfo>(null!);
+export const Session = createContext<Reply<SessionInfo>>(null!);
 export const useSession = () => useContext(Session);
 export const useMayDescribe = () => useSession().operations.includes("describe");
 /** Whether the brokers report traffic, clients and latency to this user. */

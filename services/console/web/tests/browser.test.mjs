@@ -268,7 +268,8 @@ test("a page of another origin changes nothing", async () => {
 });
 
 test("a killed follower is two clicks from the overview, and every page still loads", async () => {
-  const [first, ...others] = await startCluster();
+  const cluster = await startCluster();
+  const [first, ...others] = cluster;
   await eventually(() =>
     first.api("POST", "/topics", { name: "replicated", partitions: 1, replication_factor: 3 }),
   );
@@ -294,4 +295,7 @@ test("a killed follower is two clicks from the overview, and every page still lo
     page.errors.filter((it) => !it.includes("status of 503")),
     [],
   );
+  await kill(cluster.coordinator);
+  await visit(page, first.url, "overview");
+  await page.sees("No broker reaches a controller");
 });

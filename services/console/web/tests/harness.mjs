@@ -126,7 +126,7 @@ export const startDev = (config, ...args) =>
 export async function startCluster() {
   const address = `127.0.0.1:${await freePort()}`;
   const config = writeFile("coordinator.toml", "any-file-system = true\n");
-  start(BINARY, [
+  const coordinator = start(BINARY, [
     "coordinator",
     "--id",
     "1",
@@ -139,7 +139,7 @@ export async function startCluster() {
     "--config",
     config,
   ]);
-  return Promise.all(
+  const brokers = await Promise.all(
     ["1", "2", "3"].map((id) =>
       startBroker([
         "broker",
@@ -152,6 +152,7 @@ export async function startCluster() {
       ]),
     ),
   );
+  return Object.assign(brokers, { coordinator });
 }
 
 export const basic = (user, password = `${user}-password`) => ({

@@ -35,6 +35,7 @@ async function startKafka() {
     sasl.mechanism.inter.broker.protocol=PLAIN
     listener.name.clients.plain.sasl.jaas.config=${module} required username="admin" password="secret" user_admin="secret";
     connections.max.reauth.ms=4000
+    log.retention.hours=1
     log.dirs=kafka
     offsets.topic.num.partitions=2
     offsets.topic.replication.factor=1`,
@@ -103,6 +104,13 @@ test("the main path works with Apache Kafka, beside a Corelog cluster", async ()
   await page.sees("orders:0");
   await page.button("Reset").click();
   await eventually(async () => assert.equal(JSON.parse(await cli("group list --json")).lag, 6));
+
+  // Kafka does not list `log.retention.hours` among the synonyms of `retention.ms`.
+  await cli("topic create old -p 1 --set retention.ms=-1");
+  const record = { value: "1", timestamp: Date.now() - 7_200_000 };
+  await cli("produce old --format json", JSON.stringify(record));
+  const reset = `${BINARY} topic alter old --reset retention.ms; true`;
+  assert.match(await run("script", ["-qec", reset, "/dev/null"], "n\n"), /will delete 1 of the 1 /);
 
   page.errors.length = 0;
   for (const route of [
