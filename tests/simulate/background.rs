@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use client::{Admin, Consumer, ConsumerConfig, NewTopic, Producer, ProducerConfig, Record, Seek};
-use runtime::sim::{DiskFaults, Latency, Sim};
+use runtime::sim::{DiskFaults, Latency, PortFault, Sim};
 
 use crate::health::eventually;
 use crate::load::connect;
-use crate::machines::{Machines, all_nodes, brokers};
+use crate::machines::{ClusterNode, Machines, NATIVE, all_nodes, brokers};
 
 #[test]
 fn the_copy_of_a_new_replica_does_not_delay_an_in_sync_partition() {
@@ -102,6 +102,59 @@ fn a_fetch_from_a_slow_disk_returns_before_it_has_read_every_partition() {
         while (0..PARTITIONS).any(|index| consumer.position("cold", index) != Some(4)) {
             assert!(consumer.poll(Duration::from_secs(2)).await.unwrap().is_some());
         }
+    });
+    played.unwrap_or_else(|stuck| panic!("{stuck}"));
+}
+
+/// After a short outage, an in-sync follower needs uncached records of many partitions. Reading
+/// them all for one response would stop the replication of the other partitions for seconds.
+#[test]
+fn disk_reads_for_an_in_sync_follower_do_not_delay_its_other_partitions() {
+    const PARTITIONS: i32 = 40;
+    let sim = Sim::new(1);
+    let mut machines = Machines::new(&sim, 1);
+    machines.settings.push(("replica.lag.time.max.ms", 60_000));
+    let played = sim.run(|world| async move {
+        let (sim, [leader, follower]) = (&machines.sim, [1, 2].map(ClusterNode::Broker));
+        all_nodes().filter(|it| *it != ClusterNode::Broker(4)).for_each(|it| machines.start(it));
+        let cluster = connect(&world, false).await;
+        crate::load::create_topic(&cluster, "wide", 3 * PARTITIONS, &[]).await;
+        world.sleep(Duration::from_secs(10)).await;
+        let view = Admin::new(&cluster).describe_topic("wide").await.unwrap();
+        let mut led = view.partitions.iter().filter(|it| it.leader == Some(1)).map(|it| it.index);
+        let live = led.next().unwrap();
+        let send = async |producer: &Producer, index, bytes| {
+            let value = vec![7; bytes];
+            let record = Record::to("wide").partition(index).value(&value);
+            producer.send(record).await.unwrap().await.unwrap();
+        };
+
+        sim.net().close_port(follower.machine(), leader.address(NATIVE), PortFault::Reject);
+        let config = ProducerConfig {
+            acks: client::Acks::Leader,
+            idempotent: false,
+            ..ProducerConfig::default()
+        };
+        let producer = Producer::new(&cluster, config).unwrap();
+        // This is more than twice the size of the cache.
+        for index in led.flat_map(|it| [it; 2]) {
+            send(&producer, index, 900 << 10).await;
+        }
+        let disk = sim.disk(leader.machine());
+        let read = Latency { min: Duration::from_millis(100), jitter: Duration::ZERO };
+        disk.set_faults(DiskFaults { read, ..disk.faults() });
+
+        sim.net().heal();
+
+        let producer = Producer::new(&cluster, ProducerConfig::default()).unwrap();
+        let mut slowest = Duration::ZERO;
+        for _ in 0..20 {
+            let began = world.now();
+            send(&producer, live, 1).await;
+            slowest = slowest.max(world.now().since(began));
+        }
+        assert!(slowest > read.min, "the records were cached");
+        assert!(slowest < 15 * read.min, "{slowest:?}");
     });
     played.unwrap_or_else(|stuck| panic!("{stuck}"));
 }

@@ -120,6 +120,11 @@ impl FaultInjector {
         self.check_exited_nodes();
     }
 
+    /// The nodes whose process does not run.
+    pub(crate) fn down(&self) -> &[ClusterNode] {
+        &self.down
+    }
+
     pub(crate) fn mark(&mut self, number: &'static str, name: &'static str) {
         *self.marks.entry((name, number)).or_default() += 1;
     }

@@ -5,6 +5,7 @@ mod groups;
 mod limits;
 mod producer;
 mod stale_consumer;
+mod tools;
 mod transactions;
 
 use std::cell::{Cell, RefCell, RefMut};
@@ -26,6 +27,7 @@ use crate::mix::Mix;
 pub(crate) use groups::SHARE_GROUP;
 pub(crate) use limits::{LIMIT_MARKS, create_limits_topic, low_limits, verify_memory_is_freed};
 pub(crate) use producer::Writer;
+pub(crate) use tools::{REDRIVE_TOPIC, TOOL_MARKS, check_health};
 
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -58,7 +60,7 @@ struct Shared {
     gates: RefCell<[Option<Gate>; Role::ALL.len()]>,
     /// The last number that was given to a client or a committed offset.
     last_number: Cell<u64>,
-    /// Those of [`LIMIT_MARKS`] that have occurred.
+    /// Those of [`LIMIT_MARKS`] and [`TOOL_MARKS`] that have occurred.
     reached: RefCell<BTreeSet<&'static str>>,
 }
 
@@ -107,7 +109,7 @@ impl Load {
         self.0.reached.borrow_mut().insert(mark);
     }
 
-    /// Those of [`LIMIT_MARKS`] that have occurred.
+    /// Those of [`LIMIT_MARKS`] and [`TOOL_MARKS`] that have occurred.
     pub(crate) fn reached(&self) -> BTreeSet<&'static str> {
         self.0.reached.borrow().clone()
     }
@@ -145,6 +147,10 @@ impl Load {
                     }
                     if self.mix().has(Feature::GroupOffsets) {
                         self.spawn(55, &gate, groups::commit_offsets);
+                    }
+                    if self.mix().has_tools {
+                        self.spawn(57, &gate, tools::redrive);
+                        self.spawn(58, &gate, tools::diagnose_groups);
                     }
                     if self.mix().has_low_limits {
                         self.spawn(56, &gate, limits::run);

@@ -29,6 +29,8 @@ mod load;
 mod machines;
 mod mix;
 mod operator;
+#[cfg(test)]
+mod outages;
 mod replicas;
 mod schedule;
 mod script;
@@ -256,7 +258,8 @@ fn report(totals: &Totals, took: Duration, only: &str) -> ExitCode {
     }
     totals.coverage.table().iter().for_each(|line| print_line(line));
     let names = FAULTS.iter().map(|(_, number, name)| (*name, *number));
-    let names = names.chain(load::LIMIT_MARKS.map(|name| (name, "")));
+    let names =
+        names.chain(load::LIMIT_MARKS.into_iter().chain(load::TOOL_MARKS).map(|it| (it, "")));
     let names = names.filter(|it| it.0.contains(only));
     let disasters = disaster::marks().filter(|_| only.is_empty() || only == disaster::NAME);
     let missing: Vec<_> = names

@@ -124,6 +124,8 @@ pub(crate) struct Mix {
     pub(crate) has_stale_metadata: bool,
     /// Whether the brokers have low memory limits, and a client reaches them.
     pub(crate) has_low_limits: bool,
+    /// Whether an operator checks health and lag, deletes offsets and redrives during the faults.
+    pub(crate) has_tools: bool,
 }
 
 impl Mix {
@@ -131,10 +133,11 @@ impl Mix {
     pub(crate) fn draw(machines: &mut Machines, seeded: &mut SeededRng) -> Self {
         machines.is_before_disk_states = seeded.chance(8);
         machines.is_paced = seeded.chance(9);
-        // These five are not drawn from `seeded`, which would change the schedules in `seeds.txt`.
+        // These six are not drawn from `seeded`, which would change the schedules in `seeds.txt`.
         let has_stale_consumer = machines.sim.seed() % 4 == 3;
         let loses_writes = machines.sim.seed().is_multiple_of(3);
         let has_stale_metadata = machines.sim.seed() % 5 == 1;
+        let has_tools = matches!(machines.sim.seed() % 11, 1 | 2);
         machines.has_low_limits = machines.sim.seed() % 7 == 6;
         if machines.sim.seed().is_multiple_of(5) {
             machines.write_cache = WriteCache::Volatile;
@@ -196,6 +199,7 @@ impl Mix {
             loses_writes,
             has_stale_metadata,
             has_low_limits,
+            has_tools,
         }
     }
 

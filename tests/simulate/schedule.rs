@@ -14,8 +14,11 @@ use tests::seeded::SeededRng;
 use crate::coverage::Feature;
 use crate::fault::Action;
 use crate::fault_injector::FaultInjector;
-use crate::health::{describe_all, eventually};
-use crate::load::{Load, Role, SHARE_GROUP, Writer, connect, create_limits_topic, create_topic};
+use crate::health::{describe_all, eventually, until_healthy};
+use crate::load::{
+    Load, REDRIVE_TOPIC, Role, SHARE_GROUP, Writer, check_health, connect, create_limits_topic,
+    create_topic,
+};
 use crate::machines::{Machines, all_nodes};
 use crate::mix::{Mix, pick};
 use crate::witness::Witness;
@@ -87,6 +90,9 @@ async fn simulate_cluster(sim: Sim, world: World, only: String) -> Totals {
     let action_percent = pick(&mut seeded, &[20, 60, 90]);
     for _ in 0..3 + seeded.below(5) {
         injector.step(action_percent).await;
+        if load.mix().has_tools {
+            check_health(&world, &load, injector.down()).await;
+        }
     }
     match seeded.chance(15) {
         true => injector.leave_one_down().await,
@@ -156,6 +162,11 @@ async fn start_clients(world: &World, load: &Load) {
         if topic.is_compacted() {
             load.model().compacted.insert(topic.label());
         }
+    }
+    if mix.has_tools {
+        // A health check cannot report a broker that was killed before it registered.
+        until_healthy(world).await;
+        create_topic(&cluster, REDRIVE_TOPIC, 1, &[]).await;
     }
     if mix.has_low_limits {
         create_limits_topic(&cluster).await;

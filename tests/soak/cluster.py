@@ -133,11 +133,12 @@ class Cluster:
         self.insist("group", "alter", "share", "--set=share.auto.offset.reset=earliest",
                     "--set=share.delivery.count.limit=10")
 
-    def run(self, *arguments, timeout=60):
+    def run(self, *arguments, timeout=60, stdin=""):
         """Runs a CLI command, which may fail during a fault. Failures go to standard error."""
         command = ["env", f"CORELOG_BOOTSTRAP={BOOTSTRAP}", self.binary, *map(str, arguments)]
         try:
-            done = subprocess.run(command, capture_output=True, text=True, timeout=timeout)
+            done = subprocess.run(command, input=stdin, capture_output=True, text=True,
+                                  timeout=timeout)
         except subprocess.TimeoutExpired:
             done = subprocess.CompletedProcess(command, 124, "", "timed out")
         if done.returncode != 0:

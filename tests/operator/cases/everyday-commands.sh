@@ -33,6 +33,8 @@ expect 0 'would delete 5' corelog topic delete-records a --all --dry-run
 expect 0 'deleted 0' corelog topic delete-records a --before 1h
 expect 0 'deleted 2' corelog topic delete-records a --before-offset 2
 expect 0 '^3 4 5$' values a --exit
+echo '{"value": "1", "timestamp": -1}' | corelog produce undated --format json -q
+expect 1 'no readable timestamp' corelog topic delete-records undated --before 1h
 
 expect 0 created corelog topic create dlq.b -p 1 --set errors.deadletterqueue.group.enable=true
 expect 0 changed corelog group alter w --set=errors.deadletterqueue.{topic.name=dlq.b,copy.record.enable=true}
@@ -62,3 +64,20 @@ for allowed in topic:a group:g topic:/subjects/a-value; do
     expect 0 '^true$' json .allowed acl explain billing read $allowed
 done
 expect 0 '^false$' json .allowed acl explain billing write topic:a
+expect 0 'no subjects' corelog acl create --allow audit --producer --topic a- --prefixed
+expect 0 '^false$' json .allowed acl explain audit read topic:/subjects/a-value
+
+# A profile's password goes only to its own registry. This server logs each request's credentials.
+python3 - $((base+2)) <<'END' 2>echo.log &
+import http.server, sys
+class Echo(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.send_error(404, self.headers.get("Authorization", "anonymous"))
+http.server.HTTPServer(("127.0.0.1", int(sys.argv[1])), Echo).serve_forever()
+END
+pids+=($!)
+sent() { corelog schema list "$@" &>/dev/null; grep message echo.log | tail -n 1; }
+echo secret >password
+expect 0 saved corelog profile alter dev --user alice --user-password-file password --registry 127.0.0.1:$((base+2))
+eventually 0 Basic sent
+expect 0 anonymous sent --registry localhost:$((base+2))

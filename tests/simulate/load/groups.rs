@@ -33,7 +33,7 @@ pub(super) fn note_offset(load: &Load, group: &str, offset: Option<i64>, is_ackn
     }
 }
 
-/// Commits offsets and deletes groups until the client stops.
+/// Commits offsets, and deletes them or their groups, until the client stops.
 pub(super) async fn commit_offsets(mut client: Client) {
     let admin = Admin::new(&connect(&client.world, false).await);
     for round in 0.. {
@@ -43,7 +43,13 @@ pub(super) async fn commit_offsets(mut client: Client) {
         let (load, group) =
             (&client.load, format!("group-{}", round / 4 + client.seeded.below(GROUPS)));
         let exists = load.model().groups.get(&group).is_some_and(|it| it.acknowledged.is_some());
-        if exists && client.seeded.chance(45) {
+        if exists && load.mix().has_tools && client.seeded.chance(25) {
+            let result = admin.delete_group_offsets(&group, &load.mix().topics[0].name).await;
+            if result.is_ok() {
+                load.reach(super::tools::OFFSETS_DELETED);
+            }
+            note_offset(load, &group, None, result.is_ok());
+        } else if exists && client.seeded.chance(45) {
             note_offset(load, &group, None, admin.delete_group(&group).await.is_ok());
         } else {
             let next = [next_offset(load)];
