@@ -67,7 +67,8 @@ fn requirement(api: &str) -> &'static str {
     }
 }
 
-pub(crate) const BROKER_IS_ISOLATED: &str = "the broker is isolated from the controller; 'corelog cluster health' shows the state of the quorum";
+pub(crate) const BROKER_IS_ISOLATED: &str = "the broker is isolated from the controller; 'corelog \
+                                             cluster health' shows the state of the quorum";
 pub(crate) const PORT_USES_TLS: &str = "this port uses TLS";
 pub(crate) const PORT_USES_HTTP: &str = "this port uses HTTP";
 
@@ -235,7 +236,8 @@ pub enum ConsumeError {
     /// The topic's name now belongs to a topic with another id, and the reset policy is
     /// [`crate::OutOfRange::Fail`].
     #[error(
-        "topic {topic:?} was deleted and created again, so the position in partition {partition} is no longer valid"
+        "topic {topic:?} was deleted and created again, so the position in partition {partition} \
+         is no longer valid"
     )]
     TopicRecreated {
         /// The topic's name.

@@ -230,7 +230,8 @@ impl ResourceArgs {
         }
         match self.selected().iter().find(|(_, name)| *name == ANY) {
             Some((kind, _)) => Err(CliError::Usage(format!(
-                "'*' with --prefixed matches names that begin with an asterisk; omit --prefixed to match every {kind}"
+                "'*' with --prefixed matches names that begin with an asterisk; omit --prefixed \
+                 to match every {kind}"
             ))),
             None if self.cluster_wide => {
                 Err(CliError::Usage("--prefixed cannot be used with --cluster".to_owned()))
@@ -345,7 +346,8 @@ fn preset_acls(args: &CreateArgs) -> Result<Vec<Acl>, CliError> {
                 }) =>
         {
             crate::support::print::note!(
-                "corelog: no subjects are included, because /subjects/{prefix} also matches those of a topic without this prefix"
+                "corelog: no subjects are included, because /subjects/{prefix} also matches those \
+                 of a topic without this prefix"
             );
             Vec::new()
         }

@@ -349,7 +349,8 @@ fn matrix(args: &MatrixArgs) -> CliError {
     let here = std::env::current_dir().ok();
     let Some(harness) = program.iter().chain(&here).find_map(|path| find_harness(path)) else {
         return CliError::Usage(
-            "bench matrix needs Corelog's source tree: run it inside a checkout, or use a binary built there"
+            "bench matrix needs Corelog's source tree: run it inside a checkout, or use a binary \
+             built there"
                 .into(),
         );
     };

@@ -92,7 +92,8 @@ pub(crate) fn run(args: &ConsoleCommandArgs) -> Result<(), CliError> {
         .any(|it| it.is_some());
         if !requires_authentication && !args.allow_anonymous && (is_remote || has_credentials) {
             return Err(CliError::Usage(format!(
-                "every client that can reach {address} would have your access to {}; pass --mechanism so that users sign in, or --allow-anonymous",
+                "every client that can reach {address} would have your access to {}; pass \
+                 --mechanism so that users sign in, or --allow-anonymous",
                 cluster.bootstrap.join(",")
             )));
         }

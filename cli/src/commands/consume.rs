@@ -204,7 +204,12 @@ impl ConsumeArgs {
             && self.isolation_level == IsolationArg::ReadUncommitted
             && fetched.is_transactional()
         {
-            NOTED.call_once(|| note!("corelog: records of aborted and open transactions are included; --isolation-level read_committed omits them"));
+            NOTED.call_once(|| {
+                note!(
+                    "corelog: records of aborted and open transactions are included; \
+                     --isolation-level read_committed omits them"
+                );
+            });
         }
     }
 

@@ -111,7 +111,8 @@ fn print_report(report: &Report, out: &mut impl Write) -> std::io::Result<()> {
     let counts = &report.counts;
     writeln!(
         out,
-        "{} shards, {} journal groups, {} partitions, {} segments, {} index pages, {} batches, {} records, {}",
+        "{} shards, {} journal groups, {} partitions, {} segments, {} index pages, {} batches, {} \
+         records, {}",
         counts.shards,
         counts.groups,
         counts.partitions,

@@ -66,7 +66,7 @@ pub(crate) struct NameArgs {
 
 /// Arguments of `corelog profile create` and `alter`.
 #[derive(Debug, Args)]
-// A variable for one cluster must not end up in the profile of another.
+// Environment variables are ignored, because they may belong to another cluster.
 #[command(mut_args(|it| it.env(None)))]
 pub(crate) struct SaveArgs {
     #[command(flatten)]

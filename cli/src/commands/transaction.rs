@@ -215,7 +215,8 @@ async fn abort(cluster: &Cluster, args: &AbortArgs, out: &mut dyn Write) -> Resu
             args.json,
             &json!({ "id": id, "fenced": true }),
             &format!(
-                "{id} no longer has an open transaction; its producer is fenced and must be restarted"
+                "{id} no longer has an open transaction; its producer is fenced and must be \
+                 restarted"
             ),
         )?;
     }

@@ -128,11 +128,13 @@ fn explain(error: ChannelError, config: &ClusterConfig) -> CliError {
     CliError::Usage(match &error {
         ChannelError::Lost { address, .. } if error.is_tls_port() => {
             format!(
-                "{address}: this port uses TLS; pass --ca with the cluster's CA certificate, or --tls"
+                "{address}: this port uses TLS; pass --ca with the cluster's CA certificate, or \
+                 --tls"
             )
         }
         ChannelError::Lost { address, .. } if error.is_http_port() => format!(
-            "{address}: this port uses HTTP, like the admin port; the Kafka port is 9092 by default"
+            "{address}: this port uses HTTP, like the admin port; the Kafka port is 9092 by \
+             default"
         ),
         ChannelError::Lost { reason, .. } if reason.contains("CertificateRequired") => {
             format!("{error}; pass --certificate and --certificate-key")

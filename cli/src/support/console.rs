@@ -203,7 +203,9 @@ fn check_remote_access(
         tracing::warn!("the console accepts remote clients without authentication");
     } else {
         return Err(CliError::Usage(format!(
-            "a console on {address} would expose every record to the network; set [console] bootstrap to a listener with SCRAM so that users sign in, or pass --console-allow-anonymous"
+            "a console on {address} would expose every record to the network; set [console] \
+             bootstrap to a listener with SCRAM so that users sign in, or pass \
+             --console-allow-anonymous"
         )));
     }
     Ok(())

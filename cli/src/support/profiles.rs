@@ -64,7 +64,8 @@ pub(crate) fn default() -> Result<Option<String>, CliError> {
 pub(crate) fn selected(args: &ClusterArgs) -> Result<Option<String>, CliError> {
     match (&args.profile, args.bootstrap.is_some() || args.config.is_some()) {
         (Some(name), true) => Err(CliError::Usage(format!(
-            "profile {name} cannot be combined with --bootstrap, --config, CORELOG_BOOTSTRAP or CORELOG_CLIENT_CONFIG"
+            "profile {name} cannot be combined with --bootstrap, --config, CORELOG_BOOTSTRAP or \
+             CORELOG_CLIENT_CONFIG"
         ))),
         (Some(name), false) => Ok(Some(name.clone())),
         (None, true) => Ok(None),

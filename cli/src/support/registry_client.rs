@@ -208,7 +208,8 @@ impl RegistryClient {
         // The schema ids of a local registry would mean other schemas in the profile's cluster.
         if let (None, Some(name)) = (&settings.registry, profile) {
             return Err(CliError::Usage(format!(
-                "profile {name} has no schema registry; pass --registry, or save it with 'corelog profile alter'"
+                "profile {name} has no schema registry; pass --registry, or save it with 'corelog \
+                 profile alter'"
             )));
         }
         Self::with_settings(&settings)

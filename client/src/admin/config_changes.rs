@@ -181,7 +181,8 @@ impl Admin {
             {
                 let Ok(defaults) = self.describe_cluster_configs(Some(*id)).await else {
                     return Ok(vec![format!(
-                        "the brokers' default retention is not visible, and may delete records of {topic}"
+                        "the brokers' default retention is not visible, and may delete records of \
+                         {topic}"
                     )]);
                 };
                 entry.inherited.extend(

@@ -142,7 +142,10 @@ impl Admin {
         let topics = self.cluster.named_topics(&["__consumer_offsets"]).await.ok()?.topics;
         let is_offline =
             topics.first()?.outcome.as_ref().ok()?.partitions.iter().any(|it| it.leader.is_none());
-        is_offline.then_some("groups may be missing, because partitions of __consumer_offsets have no leader; see 'corelog cluster health'")
+        is_offline.then_some(
+            "groups may be missing, because partitions of __consumer_offsets have no leader; see \
+             'corelog cluster health'",
+        )
     }
 
     /// Returns the state and members of a classic, consumer, share or streams group (DescribeGroups

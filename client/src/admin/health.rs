@@ -301,7 +301,9 @@ impl ClusterHealth {
         for problem in self.problems.iter_mut().filter(|it| it.message == down) {
             problem.kind = "broker_fenced";
             problem.message = format!("broker {id} runs, but the controller has fenced it");
-            problem.remedy = "unless it is starting or stopping, read its log and check its connection to the coordinators".to_owned();
+            problem.remedy = "unless it is starting or stopping, read its log and check its \
+                              connection to the coordinators"
+                .to_owned();
         }
     }
 
@@ -476,7 +478,8 @@ impl ClusterHealth {
             let remedy = match disk.state.as_str() {
                 "low" | "full" => "shorten a topic's retention, delete topics, or grow the volume",
                 "failed" => {
-                    "check the device, and read docs/user/disks.md before you restart the node or unmount the disk"
+                    "check the device, and read docs/user/disks.md before you restart the node or \
+                     unmount the disk"
                 }
                 _ => "check the device, and replace it if necessary",
             };

@@ -161,7 +161,8 @@ impl Admin {
     /// Looks up the offsets of partitions of one topic.
     async fn add_offsets(&self, view: &TopicView, lags: &mut [PartitionLag]) {
         let find = |query| self.topic_offsets(view, query);
-        // In this order, a record that is appended meanwhile does not resemble an open transaction.
+        // The last stable offset is requested last. Otherwise, an append between the requests would
+        // leave it below the end offset, as an open transaction does.
         let (starts, ends, stable) = join3(
             find(OffsetQuery::Earliest),
             find(OffsetQuery::Latest),

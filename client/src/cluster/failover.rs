@@ -86,7 +86,8 @@ impl Cluster {
         selection: TopicSelection<'_>,
     ) -> Result<Metadata, ClientError> {
         let is_isolated = self.0.suspects.borrow().get(address) == Some(&AddressState::Isolated);
-        // The shared connection would be closed with the other requests that it carries.
+        // An isolated broker closes a connection that requests metadata. Use a separate one, so
+        // that other requests to that broker do not fail.
         let own = is_isolated.then(|| Self::unconnected(self.world(), self.config().clone()));
         match own.as_ref().unwrap_or(self).peer_at(address).await?.metadata(selection).await {
             Ok(metadata) => {

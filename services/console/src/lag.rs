@@ -43,19 +43,24 @@ impl Request {
         all.retain(|it| age(it) < SAMPLE_LIFETIME_MS && (it.key != key || age(it) <= oldest_kept));
         let before = all.iter().find(|it| it.key == key);
         let mut findings = diagnose_lag(before.map(|it| &it.sample), &sample);
-        // The group may have fallen behind since a much older sample.
+        // A group that has passed the end offsets of a very old sample may still be behind now.
         if findings.is_empty() && before.is_some_and(|it| age(it) > PREFERRED_WINDOW_MS * 3 / 2) {
             findings = diagnose_lag(None, &sample);
         }
         if all.iter().all(|it| it.key != key || age(it) >= SAMPLE_INTERVAL_MS) {
             let bytes = sample.bytes() + key.1.len();
-            // An old sample is worth more than a new one. A user gets half of what others leave.
+            // Old samples are never evicted for new ones, because a diagnosis needs an old one. A
+            // user's own samples count twice, so that one user cannot take all the memory.
             let user = self.identity.user().to_owned();
             let used = all.iter().map(|it| it.bytes * if it.user == user { 2 } else { 1 });
             if used.sum::<usize>() + 2 * bytes <= MAX_BYTES {
                 all.push_back(Entry { key, user, bytes, sample });
             } else if all.iter().all(|it| it.key != key) {
-                self.warn(format!("The console lacks the memory to observe group {}; use 'corelog group describe'.", group.id));
+                self.warn(format!(
+                    "The console lacks the memory to observe group {}; use 'corelog group \
+                     describe'.",
+                    group.id
+                ));
             }
         }
         Ok(findings)

@@ -84,7 +84,7 @@ impl SchemaCache {
             entries
                 .iter()
                 .for_each(|(key, (it, _))| *sessions.entry(&key.0).or_insert(0) += it.bytes);
-            // The oldest entry of the session that uses the most.
+            // Evict from the session that uses the most memory, so that it cannot displace others.
             let victim =
                 entries.iter().max_by_key(|(key, (_, at))| (sessions[&key.0], now.since(*at)));
             let Some(victim) = victim.map(|it| it.0.clone()) else { break };

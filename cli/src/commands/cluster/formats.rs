@@ -97,7 +97,8 @@ pub(super) async fn finalize(
         }
     }
     let warning = format!(
-        "this cannot be undone: releases that support only level {} will reject this cluster's data directories",
+        "this cannot be undone: releases that support only level {} will reject this cluster's \
+         data directories",
         formats.level
     );
     print_line(&mut text_output(args.json, out), &warning)?;

@@ -192,7 +192,7 @@ pub(super) fn init(args: &InitArgs, out: &mut dyn Write) -> Result<(), CliError>
 }
 
 pub(super) fn add_host(args: &AddHostArgs, out: &mut dyn Write) -> Result<(), CliError> {
-    // Node 1 also creates the first users.
+    // The new node copies the files of node 2, because those of node 1 also create the first users.
     const TEMPLATE: usize = 2;
     let (mut files, host) = (ClusterFiles::open(&args.dir)?, &args.host);
     let hosts = [&files.hosts[..], std::slice::from_ref(host)].concat();
@@ -249,7 +249,8 @@ impl AddHostArgs {
         for line in text.lines() {
             let key = line.split('=').next().unwrap_or_default().trim();
             match from.lines().position(|it| it == line) {
-                // Only the coordinators read the defaults at the end, so the new file lacks them.
+                // A generated line is replaced by its counterpart. The settings under `[defaults]`
+                // have none, because only coordinators read them.
                 Some(at) if line != "[defaults]" => {
                     lines.extend(to.lines().nth(at).map(str::to_owned));
                 }

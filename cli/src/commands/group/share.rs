@@ -115,12 +115,14 @@ pub(super) async fn dead_letter_warning(
     let unless = match admin.describe_configs(topic).await {
         Ok(configs) if !configs.iter().any(allows) => {
             format!(
-                "the topic allows them: corelog topic alter {topic} --set {DLQ_ENABLE_SETTING}=true"
+                "the topic allows them: corelog topic alter {topic} --set \
+                 {DLQ_ENABLE_SETTING}=true"
             )
         }
         Err(ClientError::NoSuchTopic(_)) => {
             format!(
-                "the topic is auto-created or you create it: corelog topic create {topic} --set {DLQ_ENABLE_SETTING}=true"
+                "the topic is auto-created or you create it: corelog topic create {topic} --set \
+                 {DLQ_ENABLE_SETTING}=true"
             )
         }
         Ok(_) | Err(ClientError::Rejected { .. }) if topic.starts_with(DLQ_DEFAULT_PREFIX) => {
@@ -128,7 +130,8 @@ pub(super) async fn dead_letter_warning(
         }
         Ok(_) | Err(ClientError::Rejected { .. }) => {
             format!(
-                "the brokers' {DLQ_TOPIC_SETTING}.prefix matches the topic name; the default is {DLQ_DEFAULT_PREFIX}"
+                "the brokers' {DLQ_TOPIC_SETTING}.prefix matches the topic name; the default is \
+                 {DLQ_DEFAULT_PREFIX}"
             )
         }
         Err(error) => return Err(error.into()),

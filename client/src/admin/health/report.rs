@@ -19,6 +19,9 @@ pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for a controller while a majority of the coordinators is up.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(3);
 const ELECTION_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// A voter that has not fetched for this long is down. It is five times Kafka's default
+/// `controller.quorum.fetch.timeout.ms`.
+const VOTER_TIMEOUT_MS: i64 = 10_000;
 
 impl Admin {
     /// Returns the state of the coordinators, brokers and partitions according to the broker with
@@ -73,28 +76,12 @@ impl Admin {
         }
     }
 
-    /// Builds the report for Apache Kafka or an older release. This needs a controller, and reports
-    /// every coordinator as up.
+    /// Builds the report for Apache Kafka or an older release. This needs a controller.
     async fn report_from_kafka_apis(&self) -> Result<ClusterReport, ClientError> {
-        let coordinator = |member: QuorumMember, now_ms: i64| CoordinatorStatus {
-            id: Some(member.id),
-            address: String::new(),
-            is_controller: member.is_leader,
-            is_voter: member.is_voter,
-            // Five times Kafka's default `controller.quorum.fetch.timeout.ms`.
-            is_up: member.is_leader || now_ms.saturating_sub(member.last_fetch_ms) < 10_000,
-            down_for_ms: None,
-            log_end_offset: Some(member.log_end_offset),
-        };
         let mut report = ClusterReport::default();
         match self.describe_quorum().await {
             Err(error) if is_unsupported(&error) => report.is_quorum_hidden = true,
-            members => {
-                // Kafka's observers are its brokers.
-                let voters = members?.into_iter().filter(|it| it.is_voter);
-                let now_ms = voters.clone().map(|it| it.last_fetch_ms).max().unwrap_or(-1);
-                report.coordinators.extend(voters.map(|it| coordinator(it, now_ms)));
-            }
+            members => report.coordinators = voter_statuses(&members?),
         }
         for broker in self.describe_cluster().await?.brokers {
             let configs = self.describe_cluster_configs(Some(broker.id)).await.unwrap_or_default();
@@ -148,4 +135,35 @@ fn is_unsupported(error: &ClientError) -> bool {
         ClientError::Channel(ChannelError::Unsupported { .. })
             | ClientError::Rejected { code: ErrorCode::UnsupportedVersion, .. }
     )
+}
+
+/// Evaluates a DescribeQuorum response. Its observers are left out, because they are brokers.
+fn voter_statuses(members: &[QuorumMember]) -> Vec<CoordinatorStatus> {
+    let voters = members.iter().filter(|it| it.is_voter);
+    // The times are by the leader's clock, which may differ from ours.
+    let now_ms = voters.clone().map(|it| it.last_fetch_ms).max().unwrap_or(-1);
+    let status = |member: &QuorumMember| CoordinatorStatus {
+        id: Some(member.id),
+        address: String::new(),
+        is_controller: member.is_leader,
+        is_voter: true,
+        is_up: member.is_leader || now_ms.saturating_sub(member.last_fetch_ms) < VOTER_TIMEOUT_MS,
+        down_for_ms: None,
+        log_end_offset: Some(member.log_end_offset),
+    };
+    voters.map(status).collect()
+}
+
+#[test]
+fn a_voter_without_recent_fetches_is_down_and_observers_are_left_out() {
+    let members = [(1, 50_000), (2, 49_000), (3, 30_000), (4, -1), (5, 50_000)];
+    let members = members.map(|(id, last_fetch_ms)| QuorumMember {
+        id,
+        is_leader: id == 1,
+        is_voter: id < 5,
+        log_end_offset: 0,
+        last_fetch_ms,
+    });
+    let up: Vec<_> = voter_statuses(&members).iter().map(|it| it.is_up).collect();
+    assert_eq!(up, [true, true, false, false]);
 }

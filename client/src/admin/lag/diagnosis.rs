@@ -160,7 +160,7 @@ impl Progress<'_> {
     fn has_backlog_in_client(&self) -> bool {
         self.all_connections(|before, now| {
             // A client that does not prefetch commits within a response before it fetches again.
-            // A commit at the response's end may only have overtaken the next fetch.
+            // A commit of the whole response is no evidence: the next fetch may be on its way.
             let (from, to) = (self.fetch_offset(before), self.fetch_offset(now));
             let committed = self.before.and_then(|it| it.committed);
             let is_next_fetch = now.fetches.saturating_sub(before.fetches) == 1;
@@ -327,7 +327,7 @@ impl<'a> Evidence<'a> {
     }
 
     fn is_rebalancing(&self, partition: &Progress<'_>) -> bool {
-        // A start or a stop of the application only adds members or only removes them.
+        // Members must both join and leave. Either alone is an application that starts or stops.
         let recent = self
             .now
             .rebalances

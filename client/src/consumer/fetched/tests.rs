@@ -126,3 +126,16 @@ fn only_records_of_aborted_transactions_are_skipped() {
         "without a list of aborted transactions, only markers are skipped"
     );
 }
+
+#[test]
+fn first_timestamp_decompresses_only_small_batches() {
+    for (value_bytes, expected) in [(100, 7), (1 << 20, 8)] {
+        let (mut builder, mut bytes) = (BatchBuilder::new(Compression::Zstd), Vec::new());
+        for timestamp in [7, 8] {
+            builder.append(None, Some(&vec![0; value_bytes]), &[], timestamp).unwrap();
+        }
+        builder.build(&mut bytes).unwrap();
+        assert_eq!(first_timestamp(&bytes, &[], 0), Some(ControlFlow::Break(expected)));
+        assert_eq!(first_timestamp(&bytes, &[], 2), Some(ControlFlow::Continue(2)));
+    }
+}

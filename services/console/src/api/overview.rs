@@ -149,7 +149,7 @@ async fn survey_groups(request: &Request, survey: &mut Survey) -> Result<()> {
     let _permit = request.console.group_requests.acquire(request.limit_key(), 1).await;
     let mut groups = group_rows(request, None).await?;
     survey.groups = Some(groups.len());
-    // Sampling begins early, so that the cause is known when the group is reported.
+    // Sample from half the threshold, so that the cause is known once the group is reported.
     groups.retain(|it| it.lag_seconds >= Some(BEHIND_SECONDS / 2.0));
     let is_behind = |it: &GroupRow| it.lag_seconds >= Some(BEHIND_SECONDS);
     groups.sort_by_key(|it| (!is_behind(it), std::cmp::Reverse(it.lag)));

@@ -398,7 +398,10 @@ impl<'a> Reader<'a> {
     /// Warns if the filter needs a `part` whose schema is unknown, not accessible or does not fit.
     fn note_undecodable(&self, part: RecordPart) {
         if self.filter.reads(part) && self.undecodable.replace(self.undecodable.get() + 1) == 0 {
-            self.request.warn(format!("Matches may be missing, because some {part}s could not be decoded and were searched as stored."));
+            self.request.warn(format!(
+                "Matches may be missing, because some {part}s could not be decoded and were \
+                 searched as stored."
+            ));
         }
     }
 

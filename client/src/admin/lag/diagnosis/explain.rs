@@ -12,11 +12,13 @@ impl LagCause {
             ),
             Self::Rebalancing => (
                 "Rebalances interrupt the group.",
-                "Check whether a member restarts, or exceeds max.poll.interval.ms or session.timeout.ms.",
+                "Check whether a member restarts, or exceeds max.poll.interval.ms or \
+                 session.timeout.ms.",
             ),
             Self::NoMembers => (
                 "The group has no members.",
-                "Start its consumers, unless they assign partitions manually and commit rarely, as Flink and Spark do.",
+                "Start its consumers, unless they assign partitions manually and commit rarely, \
+                 as Flink and Spark do.",
             ),
             Self::AbandonedTopic => (
                 "The group no longer reads a topic.",
@@ -32,19 +34,24 @@ impl LagCause {
             ),
             Self::StuckPartition => (
                 "A partition is stuck.",
-                "Check whether the application has paused the partition, fails on that record, or cannot read from the partition's leader.",
+                "Check whether the application has paused the partition, fails on that record, or \
+                 cannot read from the partition's leader.",
             ),
             Self::NotCommitting => (
                 "Records are fetched but not committed.",
-                "The application commits less often than that or never, its commits fail, or it is stuck while its client prefetches. Check its log and 'corelog cluster health'.",
+                "The application commits less often than that or never, its commits fail, or it \
+                 is stuck while its client prefetches. Check its log and 'corelog cluster health'.",
             ),
             Self::NotFetching => (
                 "A member neither fetches nor commits.",
-                "Check whether the application is stuck on a record, has paused, needs longer than that for one batch, or has a slow or broken network to the partition's leader.",
+                "Check whether the application is stuck on a record, has paused, needs longer \
+                 than that for one batch, or has a slow or broken network to the partition's \
+                 leader.",
             ),
             Self::HotPartition => (
                 "One partition is hot.",
-                "Spread the keys more evenly or speed up the processing. More members cannot share one partition.",
+                "Spread the keys more evenly or speed up the processing. More members cannot \
+                 share one partition.",
             ),
             Self::SlowProcessing => (
                 "The consumers' processing is the limit.",
@@ -93,7 +100,8 @@ impl Evidence<'_> {
             LagCause::OfflinePartition => format!("{name} has no leader."),
             LagCause::Rebalancing => match self.now.rebalances.first() {
                 None => format!(
-                    "The group was rebalancing {seconds} s ago and is now, and has committed nothing in {name}."
+                    "The group was rebalancing {seconds} s ago and is now, and has committed \
+                     nothing in {name}."
                 ),
                 Some(last) => {
                     let (count, ms) = self.recent_rebalances(REBALANCE_HISTORY_MS);
@@ -102,7 +110,8 @@ impl Evidence<'_> {
                         .as_ref()
                         .map_or(String::new(), |it| format!(" (client {it:?})"));
                     format!(
-                        "Rebalances in the last minute: {count}, which took {} s. The last began because {}{by}.",
+                        "Rebalances in the last minute: {count}, which took {} s. The last began \
+                         because {}{by}.",
                         ms / 1000,
                         last.cause
                     )
@@ -131,20 +140,24 @@ impl Evidence<'_> {
                 let throttled = (throttled_ms.unwrap_or(0) / 1000).min(seconds);
                 let user = connection.map_or("", |it| &it.now.user);
                 format!(
-                    "{client}, authenticated as {user:?}, was throttled for {throttled} of the last {seconds} s."
+                    "{client}, authenticated as {user:?}, was throttled for {throttled} of the \
+                     last {seconds} s."
                 )
             }
             LagCause::StuckPartition => format!(
-                "{client} has stayed at offset {committed} of {name} for {seconds} s, while it kept up in other partitions."
+                "{client} has stayed at offset {committed} of {name} for {seconds} s, while it \
+                 kept up in other partitions."
             ),
             LagCause::NotCommitting => {
                 let offset = connection.and_then(|it| worst.fetch_offset(it.now)).unwrap_or(0);
                 format!(
-                    "{client} has fetched {name} up to offset {offset}, but the committed offset has been {committed} for {seconds} s."
+                    "{client} has fetched {name} up to offset {offset}, but the committed offset \
+                     has been {committed} for {seconds} s."
                 )
             }
             LagCause::NotFetching => format!(
-                "{client} has completed no fetch for {seconds} s, and stays at offset {committed} of {name}."
+                "{client} has completed no fetch for {seconds} s, and stays at offset {committed} \
+                 of {name}."
             ),
             LagCause::HotPartition => {
                 let total: f64 = self.produced[topic.as_str()].iter().map(|it| *it as f64).sum();
@@ -178,26 +191,34 @@ impl Evidence<'_> {
                 } else if worst.before.is_some_and(|it| it.member != worst.now.member) {
                     "The partition has just moved to another member."
                 } else if !self.now.may_inspect {
-                    "The member's fetches are not visible; that needs Corelog brokers and the describe permission on the cluster."
+                    "The member's fetches are not visible; that needs Corelog brokers and the \
+                     describe permission on the cluster."
                 } else if worst.connections.is_empty() {
-                    "The partition's leader has recorded no fetch of it by the member. Unless that reads over 256 partitions there, check whether the member can connect to that broker and may read the topic."
+                    "The partition's leader has recorded no fetch of it by the member. Unless that \
+                     reads over 256 partitions there, check whether the member can connect to that \
+                     broker and may read the topic."
                 } else if worst.connections.len() > 1 {
-                    "Several connections with the member's client id and host have fetched the partition; give each application its own client.id."
+                    "Several connections with the member's client id and host have fetched the \
+                     partition; give each application its own client.id."
                 } else if !worst.has_committed() && !worst.is_throttled(self.window_ms) {
-                    "The member sends fetches, but does not advance in this partition. It may retry a record, or get errors; 'corelog clients' shows those."
+                    "The member sends fetches, but does not advance in this partition. It may \
+                     retry a record, or get errors; 'corelog clients' shows those."
                 } else if worst.is_throttled(self.window_ms) {
-                    "A quota throttles the member, but it has not committed what it fetched either; observe the group for longer than its commit interval."
+                    "A quota throttles the member, but it has not committed what it fetched \
+                     either; observe the group for longer than its commit interval."
                 } else if worst.all_connections(|before, now| {
                     now.fetching_ms.saturating_sub(before.fetching_ms) < self.window_ms / 2
                 }) {
-                    "The broker responds promptly. The time passes between the fetches, in the application or on its network."
+                    "The broker responds promptly. The time passes between the fetches, in the \
+                     application or on its network."
                 } else {
                     "'corelog latency' shows whether the brokers delay the fetches."
                 };
                 format!("{} {reason}", self.rates(all))
             }
             LagCause::Observing => format!(
-                "The cause of the lag in {topic} can be determined from two samples that are {} s apart.",
+                "The cause of the lag in {topic} can be determined from two samples that are {} s \
+                 apart.",
                 LAG_WINDOW.as_secs()
             ),
         }
@@ -208,7 +229,8 @@ impl Evidence<'_> {
         let produced = partitions.iter().map(|it| it.produced()).fold(0, i64::saturating_add);
         let trend = if consumed > produced { ", so the lag is shrinking" } else { "" };
         format!(
-            "In the last {} s, the group advanced by {consumed} offsets while {produced} were produced{trend}.",
+            "In the last {} s, the group advanced by {consumed} offsets while {produced} were \
+             produced{trend}.",
             self.window_ms / 1000
         )
     }
