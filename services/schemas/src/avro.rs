@@ -1,4 +1,5 @@
-//! Avro schemas, with the behavior of Apache Avro 1.12.2 for Java.
+//! Avro schemas, with the behavior of Apache Avro 1.12.2 for Java. Like the specification and
+//! earlier releases, the parser also accepts a named type as `{"type": "Name"}`.
 
 mod compare;
 mod data;

@@ -9,7 +9,7 @@ use std::fmt::{self, Write};
 use crate::error::{Error, Result, invalid, invalid_data};
 use crate::limits::{MAX_JSON_DEPTH, MAX_JSON_VALUES, at_most};
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Json {
     Null,
     Bool(bool),

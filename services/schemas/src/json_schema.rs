@@ -3,6 +3,7 @@
 
 mod compare;
 mod load;
+mod matching;
 mod pattern;
 mod sample;
 mod shape;
@@ -35,6 +36,8 @@ struct Node {
     has_default: bool,
     /// Kafka Connect marks binary values, whose JSON type has varied between its releases.
     is_connect_bytes: bool,
+    /// `additionalItems` without a tuple. It has no effect, but Confluent's registry compares it.
+    unused_additional_items: Option<NodeId>,
     keywords: BTreeMap<&'static str, Keyword>,
 }
 

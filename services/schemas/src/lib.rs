@@ -191,6 +191,32 @@ impl Schema {
         self.schema_type() == other.schema_type() && self.text == other.text
     }
 
+    /// Whether both are Avro schemas that are equal once their references are written inline and
+    /// they are normalized. Generated classes hold only the inline form.
+    ///
+    /// # Errors
+    /// An inline form exceeds a limit.
+    pub fn resolves_like(&self, other: &Self) -> Result<bool> {
+        match (&self.parsed, &other.parsed) {
+            (Parsed::Avro(a), Parsed::Avro(b)) => {
+                Ok(a.print_resolved(true)? == b.print_resolved(true)?)
+            }
+            _ => Ok(false),
+        }
+    }
+
+    /// The text for `format=resolved`: Avro with its references written inline, and
+    /// [`Schema::text`] for the other types.
+    ///
+    /// # Errors
+    /// The inline form exceeds a limit.
+    pub fn resolved(&self) -> Result<String> {
+        match &self.parsed {
+            Parsed::Avro(schema) => schema.print_resolved(false),
+            Parsed::Protobuf(_) | Parsed::Json(_) => Ok(self.text.clone()),
+        }
+    }
+
     /// The text for `format=serialized`: a `FileDescriptorProto` in base64 for Protobuf, and
     /// [`Schema::text`] for the other types.
     ///

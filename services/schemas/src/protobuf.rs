@@ -23,7 +23,7 @@ use base64::engine::general_purpose::STANDARD;
 use prost_reflect::DescriptorPool;
 
 use crate::Reference;
-use crate::error::{Result, invalid, quote};
+use crate::error::{Error, Result, invalid, quote};
 use crate::limits::{MAX_DESCRIPTOR_BYTES, MAX_NAME_BYTES, WorkBudget, at_most};
 use ast::File;
 use symbols::Symbols;
@@ -42,12 +42,31 @@ pub(crate) struct ProtobufSchema {
 }
 
 impl ProtobufSchema {
+    /// Confluent's registry resolves a type in all references and built-in files, whatever the
+    /// imports say. They are loaded only if needed, because their names can conflict.
     pub(crate) fn parse(text: &str, references: &[Reference<'_>]) -> Result<Self> {
         let budget = WorkBudget::new();
-        let mut loader =
-            Loader { references, files: Vec::new(), started: BTreeSet::new(), budget: &budget };
+        let load = |implicit: &[String]| Self::load(text, references, implicit, &budget);
+        let undefined = match load(&[]) {
+            Err(error @ Error::Undefined(_)) => error,
+            result => return result,
+        };
+        let referenced = Vec::from_iter(references.iter().map(|it| it.name.to_owned()));
+        let all = [builtin::paths(), referenced.clone()].concat();
+        [referenced, builtin::paths(), all].iter().find_map(|it| load(it).ok()).ok_or(undefined)
+    }
+
+    /// `implicit` has the paths of the files to load although they may not be imported.
+    fn load(
+        text: &str,
+        references: &[Reference<'_>],
+        implicit: &[String],
+        budget: &WorkBudget,
+    ) -> Result<Self> {
+        let mut loader = Loader { references, files: Vec::new(), started: BTreeSet::new(), budget };
+        implicit.iter().try_for_each(|path| loader.import(path))?;
         loader.load(MAIN_FILE, text)?;
-        Symbols::new(&loader.files, &budget)?.validate()?;
+        Symbols::new(&loader.files, budget)?.validate()?;
         Ok(Self { files: loader.files, pool: OnceLock::new(), largest_oneof: OnceLock::new() })
     }
 

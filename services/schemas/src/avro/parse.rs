@@ -102,13 +102,8 @@ impl Parser {
             ("map", Json::Object(_)) => Kind::Map(self.node(required(json, "values")?, namespace)?),
             _ => match PRIMITIVES.into_iter().find(|kind| kind.keyword() == keyword) {
                 Some(primitive) => primitive,
-                None if json.as_str().is_some() => return self.named_type(keyword, namespace),
-                None => {
-                    let keyword = quote(keyword);
-                    return Err(invalid(format!(
-                        "{keyword} is not a kind of type; write a type's name as a plain string"
-                    )));
-                }
+                // As in Java Avro 1.12.1, the other members of `{"type": "Name"}` are ignored.
+                None => return self.named_type(keyword, namespace),
             },
         };
         self.push(kind, properties(json, &TYPE_ATTRIBUTES))

@@ -10,7 +10,16 @@ use crate::limits::WorkBudget;
 impl AvroSchema {
     pub(crate) fn print(&self, normalize: bool) -> Result<String> {
         let named = self.referenced.iter().filter_map(|&id| self.nodes[id].named.as_ref());
-        let printed = named.map(|named| named.name.as_str()).collect();
+        self.print_after(named.map(|named| named.name.as_str()).collect(), normalize)
+    }
+
+    /// Prints the schema with the definitions of the referenced types.
+    pub(crate) fn print_resolved(&self, normalize: bool) -> Result<String> {
+        self.print_after(BTreeSet::new(), normalize)
+    }
+
+    /// The types with the full names in `printed` appear only by name.
+    fn print_after(&self, printed: BTreeSet<&str>, normalize: bool) -> Result<String> {
         let budget = WorkBudget::new();
         let mut printer = Printer { schema: self, printed, normalize, budget: &budget };
         let text = printer.node(self.root, "")?.to_string();

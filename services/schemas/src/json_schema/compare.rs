@@ -1,6 +1,6 @@
 //! Compatibility rules for JSON Schema: keyword by keyword, the reader must accept what the writer
-//! accepts. As in Confluent's registry, `format`, `propertyNames`, `contains`, conditionals and the
-//! schemas under `patternProperties` are not compared.
+//! accepts. As in Confluent's registry, `format`, `propertyNames`, conditionals and the schemas
+//! under `contains` and `patternProperties` are not compared.
 
 use std::cell::RefCell;
 use std::cmp::Ordering;
@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use regex::bytes::{Regex, RegexBuilder};
 
+use super::matching::unmatched_members;
 use super::pattern::compile_steps;
 use super::shape::{Group, Shape};
 use super::{JsonSchema, Node, NodeId, ROOT};
@@ -46,6 +47,19 @@ impl JsonSchema {
             Some((_, Some(false))) => Extra::Nothing,
             Some((id, None)) => Extra::Matching(id),
         }
+    }
+}
+
+impl Node {
+    /// The schema of the properties that this node does not list.
+    fn other_properties(&self) -> Option<NodeId> {
+        self.schema("additionalProperties").or(self.schema("unevaluatedProperties"))
+    }
+
+    /// The schema of the items after this node's tuple.
+    fn other_items(&self) -> Option<NodeId> {
+        let after_tuple = self.schema("items").filter(|_| self.has("prefixItems"));
+        after_tuple.or(self.schema("unevaluatedItems")).or(self.unused_additional_items)
     }
 }
 
@@ -156,27 +170,13 @@ impl Pair<'_> {
         }
 
         // Each member of the smaller side needs its own compatible member on the other side.
-        let mut edges = Vec::new();
-        for &writer in &writers {
-            let mut accepting = Vec::new();
-            for (index, &reader) in readers.iter().enumerate() {
-                if self.accepts(reader, writer, report)? {
-                    accepting.push(index);
-                }
-            }
-            edges.push(accepting);
-        }
-        let mut partners = vec![None; readers.len()];
-        let mut unmatched = Vec::new();
-        for (index, &writer) in writers.iter().enumerate() {
-            if !augment(index, &edges, &mut partners, &mut BTreeSet::new(), report.budget)? {
-                unmatched.push(writer);
-            }
-        }
-        if writers.len() - unmatched.len() < counts.0.min(counts.1) {
-            let free = readers.iter().zip(&partners).filter(|(_, partner)| partner.is_none());
+        let budget = report.budget;
+        let accepts = |reader, writer| self.accepts(reader, writer, report);
+        let sides = [(self.reader, &readers[..]), (self.writer, &writers[..])];
+        if let Some([free, unmatched]) = unmatched_members(sides, accepts, budget)? {
+            budget.spend(free.len() * unmatched.len())?;
             let pairs: Vec<_> =
-                free.flat_map(|(&r, _)| unmatched.iter().map(move |&w| (r, w))).collect();
+                free.iter().flat_map(|&r| unmatched.iter().map(move |&w| (r, w))).collect();
             if !self.explain(&pairs, report)? {
                 report.add(
                     format_args!("a member of {} was replaced", writer.group.name()),
@@ -247,8 +247,11 @@ impl Pair<'_> {
             report.at(name, |report| self.only_in_writer("property", extra, property, report))?;
         }
         self.dependencies((reader, writer), report)?;
-        let keyword = "additionalProperties";
-        self.extras(keyword, (reader.schema(keyword), writer.schema(keyword)), report)?;
+        self.extras(
+            "additionalProperties",
+            (reader.other_properties(), writer.other_properties()),
+            report,
+        )?;
         limits(&["minProperties", "maxProperties"], (reader, writer), report)
     }
 
@@ -274,7 +277,7 @@ impl Pair<'_> {
                 return Ok(Extra::Matching(id));
             }
         }
-        Ok(match schema.extra(object.schema("additionalProperties")) {
+        Ok(match schema.extra(object.other_properties()) {
             // Confluent's registry does not count an object with patterns as open.
             Extra::Anything if !patterns.is_empty() => Extra::Nothing,
             extra => extra,
@@ -388,7 +391,7 @@ impl Pair<'_> {
     fn arrays(&self, (reader, writer): (&Node, &Node), report: &mut Report<'_>) -> Result<()> {
         // `items` describes either all items or those after a tuple.
         let all = |node: &Node| node.schema("items").filter(|_| !node.has("prefixItems"));
-        let rest = |node: &Node| node.schema("items").filter(|_| node.has("prefixItems"));
+        let rest = Node::other_items;
         match (all(reader), all(writer)) {
             (Some(r), Some(w)) => report.at("items", |it| self.nodes(r, w, it))?,
             (Some(_), None) => report.changed("items", ("a schema", "unset"), "keep the old items"),
@@ -411,6 +414,9 @@ impl Pair<'_> {
         let is_unique = |node: &Node| node.value("uniqueItems") == Some(&Json::Bool(true));
         if is_unique(reader) && !is_unique(writer) {
             report.changed("uniqueItems", (true, false), "keep the old value");
+        }
+        if reader.has("contains") {
+            limits(&["minContains", "maxContains"], (reader, writer), report)?;
         }
         limits(&["minItems", "maxItems"], (reader, writer), report)
     }
@@ -491,30 +497,4 @@ fn constraint(
 fn value_set<'a>(array: Option<&'a Json>, budget: &WorkBudget) -> Result<BTreeSet<&'a Json>> {
     budget.spend(array.map_or(0, Json::weight))?;
     Ok(array.map_or(&[][..], Json::items).iter().collect())
-}
-
-/// One step of Kuhn's bipartite matching: finds a partner for `left`, reassigning others if needed.
-fn augment(
-    left: usize,
-    edges: &[Vec<usize>],
-    partners: &mut [Option<usize>],
-    visited: &mut BTreeSet<usize>,
-    budget: &WorkBudget,
-) -> Result<bool> {
-    let _level = budget.descend()?;
-    budget.spend(edges[left].len())?;
-    if let Some(&right) = edges[left].iter().find(|&&right| partners[right].is_none()) {
-        partners[right] = Some(left);
-        return Ok(true);
-    }
-    for &right in &edges[left] {
-        if let Some(current) = partners[right]
-            && visited.insert(right)
-            && augment(current, edges, partners, visited, budget)?
-        {
-            partners[right] = Some(left);
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }

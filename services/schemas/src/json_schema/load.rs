@@ -64,6 +64,13 @@ const MODERN_KEYWORDS: &[(Form, &[&str])] = &[
 
 impl JsonSchema {
     pub(crate) fn parse(text: &str, references: &[Reference<'_>]) -> Result<Self> {
+        Self::load(text, references, false).or_else(|error| match error {
+            Error::LimitExceeded { .. } | Error::Cancelled => Err(error),
+            _ => Self::load(text, references, true).or(Err(error)),
+        })
+    }
+
+    fn load(text: &str, references: &[Reference<'_>], is_lenient: bool) -> Result<Self> {
         let parse = |text: &str| -> Result<Json> {
             let mut document = json::parse(text, false)?;
             document.reformat_fractions(java_decimal);
@@ -77,6 +84,7 @@ impl JsonSchema {
             scopes: BTreeMap::new(),
             ids: BTreeMap::new(),
             queue: Vec::new(),
+            is_lenient,
             budget: WorkBudget::new(),
         };
         let base = loader.add_document(&document, "")?;
@@ -100,6 +108,8 @@ struct Scope {
     base: Rc<str>,
     /// Draft 2019-09 or later.
     modern: bool,
+    /// Whether `id` means `$id`, as in draft 4.
+    has_plain_id: bool,
 }
 
 struct Loader<'a> {
@@ -110,6 +120,9 @@ struct Loader<'a> {
     ids: BTreeMap<*const Json, NodeId>,
     /// The source of each node.
     queue: Vec<&'a Json>,
+    /// Whether `id` is an identifier up to draft 7, and an unused `additionalItems` is skipped.
+    /// Earlier releases have stored schemas that depend on this.
+    is_lenient: bool,
     budget: WorkBudget,
 }
 
@@ -118,12 +131,14 @@ impl<'a> Loader<'a> {
     fn add_document(&mut self, document: &'a Json, url: &str) -> Result<Rc<str>> {
         let modern = document.get_str("$schema").is_some_and(|it| it.contains("/draft/20"));
         self.resources.entry(url.to_owned()).or_insert(document);
-        self.index(document, Scope { base: url.into(), modern })?;
+        let is_draft_4 = document.get_str("$schema").is_some_and(|it| it.contains("/draft-04/"));
+        let has_plain_id = is_draft_4 || self.is_lenient && !modern;
+        self.index(document, Scope { base: url.into(), modern, has_plain_id })?;
         Ok(self.scope(document).base)
     }
 
     fn index(&mut self, json: &'a Json, mut scope: Scope) -> Result<()> {
-        let id = json.get_str("$id").or(json.get_str("id").filter(|_| !scope.modern));
+        let id = json.get_str("$id").or(json.get_str("id").filter(|_| scope.has_plain_id));
         let (url, fragment) = id.map_or(("", ""), |id| id.split_once('#').unwrap_or((id, "")));
         if !url.is_empty() {
             scope.base = join(&scope.base, url)?.into();
@@ -186,6 +201,17 @@ impl<'a> Loader<'a> {
                 }
             }
         }
+        if scope.modern {
+            // The comparison must treat a default value like its absence.
+            if node.map("properties").is_empty() {
+                node.keywords.remove("properties");
+            }
+            if node.has("contains") {
+                node.keywords
+                    .entry("minContains")
+                    .or_insert(Keyword::Value(Json::Number("1".into())));
+            }
+        }
         self.items(json, scope.modern, &mut node)?;
         if let Some(dependencies) = json.get("dependencies") {
             self.dependencies(dependencies, &mut node)?;
@@ -242,6 +268,8 @@ impl<'a> Loader<'a> {
         if let Some(tuple @ Json::Array(_)) = rest {
             node.keywords.insert("prefixItems", self.keyword("items", Form::SchemaList, tuple)?);
             rest = json.get("additionalItems");
+        } else if !modern && !self.is_lenient {
+            node.unused_additional_items = json.get("additionalItems").map(|it| self.enqueue(it));
         }
         if let Some(rest) = rest.filter(|rest| !modern || **rest != Json::Bool(true)) {
             node.keywords.insert("items", self.keyword("items", Form::Schema, rest)?);

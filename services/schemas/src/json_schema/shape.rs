@@ -23,7 +23,18 @@ const IMPLIED: [(Group, &[&str]); 9] = [
     (Group::Reference, &["$ref"]),
     (Group::Number, &["minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum", "multipleOf"]),
     (Group::String, &["minLength", "maxLength", "pattern", "format"]),
-    (Group::Array, &["items", "prefixItems", "minItems", "maxItems", "uniqueItems", "contains"]),
+    (
+        Group::Array,
+        &[
+            "items",
+            "prefixItems",
+            "minItems",
+            "maxItems",
+            "uniqueItems",
+            "contains",
+            "unevaluatedItems",
+        ],
+    ),
     (
         Group::Object,
         &[
@@ -35,6 +46,7 @@ const IMPLIED: [(Group, &[&str]); 9] = [
             "dependentSchemas",
             "patternProperties",
             "additionalProperties",
+            "unevaluatedProperties",
             "propertyNames",
         ],
     ),
@@ -144,7 +156,9 @@ impl Node {
         let typed: Vec<_> =
             self.listed_types().iter().chain(&groups).map(|group| group.family()).collect();
         for (group, keywords) in IMPLIED {
-            if !typed.contains(&group) && keywords.iter().any(|keyword| self.has(keyword)) {
+            let is_implied = keywords.iter().any(|keyword| self.has(keyword))
+                || group == Group::Array && self.unused_additional_items.is_some();
+            if is_implied && !typed.contains(&group) {
                 groups.push(group);
             }
         }

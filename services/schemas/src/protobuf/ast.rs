@@ -44,7 +44,7 @@ pub(super) struct Message {
     pub(super) oneofs: Vec<Oneof>,
     /// One list per statement.
     pub(super) reserved: Vec<Vec<Range>>,
-    pub(super) extension_ranges: Vec<Vec<Range>>,
+    pub(super) extension_ranges: Vec<ExtensionRanges>,
     pub(super) declarations: Declarations,
 }
 
@@ -109,6 +109,13 @@ pub(super) struct Method {
     pub(super) name: String,
     /// The request and the response: the message type, and whether it is a stream.
     pub(super) messages: [(String, bool); 2],
+    pub(super) options: Vec<ProtoOption>,
+}
+
+/// An `extensions` statement.
+#[derive(Clone, Debug)]
+pub(super) struct ExtensionRanges {
+    pub(super) ranges: Vec<Range>,
     pub(super) options: Vec<ProtoOption>,
 }
 

@@ -9,6 +9,13 @@ use crate::error::Result;
 /// One file per `//// path` line.
 const COMMON: &str = include_str!("builtin.txt");
 
+/// The import paths of all built-in files.
+pub(super) fn paths() -> Vec<String> {
+    let pool = DescriptorPool::global();
+    let common = COMMON.lines().filter_map(|line| line.strip_prefix("//// "));
+    pool.files().map(|it| it.name().to_owned()).chain(common.map(str::to_owned)).collect()
+}
+
 /// A file under `google/protobuf/`.
 pub(super) fn well_known(path: &str) -> Result<Option<File>> {
     if !path.starts_with("google/protobuf/") {

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MapKey, Value};
 
 use super::ast::{
-    Constant, Declarations, Enum, EnumValue, Extend, Field, File, Import, Label, Message, Method,
-    Oneof, ProtoOption, Range, SCALARS, Service,
+    Constant, Declarations, Enum, EnumValue, Extend, ExtensionRanges, Field, File, Import, Label,
+    Message, Method, Oneof, ProtoOption, Range, SCALARS, Service,
 };
 use crate::error::{Result, invalid};
 use crate::json::java_double;
@@ -187,9 +187,15 @@ impl Reader {
             fields,
             oneofs,
             reserved: reserved(proto, 1),
-            extension_ranges: ranges(proto, "extension_range", 1),
+            extension_ranges: self.extension_ranges(proto)?,
             declarations: self.declarations(proto, "nested_type", depth + 1)?,
         })
+    }
+
+    fn extension_ranges(&mut self, proto: &DynamicMessage) -> Result<Vec<ExtensionRanges>> {
+        let all =
+            ranges(proto, "extension_range", 1).into_iter().zip(children(proto, "extension_range"));
+        all.map(|(ranges, it)| Ok(ExtensionRanges { ranges, options: self.options(it)? })).collect()
     }
 
     /// As in Confluent's registry, a group becomes an ordinary field with a nested message.

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::ast::{
-    Constant, Declarations, Enum, EnumValue, Extend, Field, File, Import, Label, MAX_FIELD_NUMBER,
-    Message, Method, Oneof, ProtoOption, Range, Service, parse_integer,
+    Constant, Declarations, Enum, EnumValue, Extend, ExtensionRanges, Field, File, Import, Label,
+    MAX_FIELD_NUMBER, Message, Method, Oneof, ProtoOption, Range, Service, parse_integer,
 };
 use crate::error::{Error, Result, invalid};
 use crate::json::{skip_comments, syntax_error};
@@ -169,9 +169,11 @@ impl<'a> Parser<'a> {
         let mut message = Message { name, ..Message::default() };
         self.block(|it| {
             if it.eat("reserved") {
-                message.reserved.push(it.ranges(MAX_FIELD_NUMBER)?);
+                message.reserved.push(it.reserved(MAX_FIELD_NUMBER)?);
             } else if it.eat("extensions") {
-                message.extension_ranges.push(it.ranges(MAX_FIELD_NUMBER)?);
+                let (ranges, options) = (it.ranges(MAX_FIELD_NUMBER)?, it.option_list()?);
+                it.expect(";")?;
+                message.extension_ranges.push(ExtensionRanges { ranges, options });
             } else if it.eat("oneof") {
                 message.oneofs.push(it.oneof(depth)?);
             } else if !it.option_statement(&mut message.options)?
@@ -224,7 +226,7 @@ impl<'a> Parser<'a> {
         let mut result = Enum { name: self.name()?, ..Enum::default() };
         self.block(|it| {
             if it.eat("reserved") {
-                result.reserved.push(it.ranges(i32::MAX)?);
+                result.reserved.push(it.reserved(i32::MAX)?);
             } else if !it.option_statement(&mut result.options)? {
                 let name = it.name()?;
                 it.expect("=")?;
@@ -249,8 +251,11 @@ impl<'a> Parser<'a> {
                 Range::Numbers(first, last.transpose()?)
             });
         }
-        // The options of an extension range matter only to `protoc`.
-        self.option_list()?;
+        Ok(ranges)
+    }
+
+    fn reserved(&mut self, max: i32) -> Result<Vec<Range>> {
+        let ranges = self.ranges(max)?;
         self.expect(";")?;
         Ok(ranges)
     }

@@ -31,7 +31,8 @@ pub(super) fn print(symbols: &Symbols<'_>, normalize: bool) -> Result<String> {
     let (printer, file) = (Printer { symbols, normalize }, symbols.main);
     let scope = &file.package;
     let mut text = String::new();
-    if !file.syntax.is_empty() {
+    // A descriptor from `protoc` has no syntax for proto2, and must normalize like its source.
+    if file.syntax == "proto3" || file.syntax == "proto2" && !normalize {
         text += &format!("syntax = \"{}\";\n", file.syntax);
     }
     if !scope.is_empty() {
@@ -147,12 +148,12 @@ impl Printer<'_> {
         let oneofs = self.ordered(&message.oneofs, |it| it.fields.iter().map(|f| f.number).min());
         let oneofs = oneofs.into_iter().filter(|it| !self.normalize || !it.fields.is_empty());
         let sections = [
-            self.ranges("reserved", &message.reserved, MAX_FIELD_NUMBER)?,
+            self.reserved(&message.reserved, MAX_FIELD_NUMBER)?,
             self.option_statements(scope, &message.options)?,
             self.fields(scope, &message.fields, false)?,
             concat(oneofs, |oneof| self.oneof(scope, oneof))?,
             self.fields(scope, &message.fields, true)?,
-            self.ranges("extensions", &message.extension_ranges, MAX_FIELD_NUMBER)?,
+            self.extension_ranges(scope, message)?,
             self.extends(scope, &message.declarations.extends)?,
             self.types(scope, &message.declarations)?,
         ];
@@ -201,7 +202,7 @@ impl Printer<'_> {
 
     fn enumeration(&self, scope: &str, definition: &Enum) -> Result<String> {
         let values = self.ordered(&definition.values, |value| (value.number, &value.name));
-        let body = self.ranges("reserved", &definition.reserved, i32::MAX)?
+        let body = self.reserved(&definition.reserved, i32::MAX)?
             + &self.option_statements(scope, &definition.options)?
             + &concat(values, |value| {
                 let options = self.option_list(scope, &value.options)?;
@@ -210,11 +211,29 @@ impl Printer<'_> {
         block(&format!("enum {}", definition.name), &[body])
     }
 
-    fn ranges(&self, keyword: &str, statements: &[Vec<Range>], max: i32) -> Result<String> {
-        let mut statements: Vec<&[Range]> = statements.iter().map(Vec::as_slice).collect();
+    fn reserved(&self, statements: &[Vec<Range>], max: i32) -> Result<String> {
+        self.ranges("reserved", statements.iter().map(|it| (&it[..], "")).collect(), max)
+    }
+
+    fn extension_ranges(&self, scope: &str, message: &Message) -> Result<String> {
+        let all = message.extension_ranges.iter();
+        let options: Vec<_> =
+            all.clone().map(|it| self.option_list(scope, &it.options)).collect::<Result<_>>()?;
+        let statements = all.zip(&options).map(|(it, options)| (&it.ranges[..], options.as_str()));
+        self.ranges("extensions", statements.collect(), MAX_FIELD_NUMBER)
+    }
+
+    /// Each statement has its ranges and its printed options.
+    fn ranges(
+        &self,
+        keyword: &str,
+        mut statements: Vec<(&[Range], &str)>,
+        max: i32,
+    ) -> Result<String> {
         if self.normalize {
-            statements = statements.into_iter().flatten().map(std::slice::from_ref).collect();
-            statements.sort();
+            let single = statements.iter().flat_map(|it| it.0.chunks(1).map(|range| (range, it.1)));
+            statements = single.collect();
+            statements.sort_by_key(|it| it.0);
         }
         let print = |range: &Range| match *range {
             Range::Name(ref name) => literal(name),
@@ -224,8 +243,11 @@ impl Printer<'_> {
             }
             Range::Numbers(first, _) => first.to_string(),
         };
-        concat(statements, |ranges| {
-            Ok(format!("{keyword} {};\n", ranges.iter().map(print).collect::<Vec<_>>().join(", ")))
+        concat(statements, |(ranges, options)| {
+            Ok(format!(
+                "{keyword} {}{options};\n",
+                ranges.iter().map(print).collect::<Vec<_>>().join(", ")
+            ))
         })
     }
 

@@ -189,7 +189,7 @@ impl<'a> Symbols<'a> {
             self.budget.spend(message.all_fields().count() / 16)?;
             let problem = if field.label == Some(Label::Required) {
                 "an extension cannot be required".to_owned()
-            } else if !message.extension_ranges.iter().flatten().any(contains) {
+            } else if !message.extension_ranges.iter().flat_map(|it| &it.ranges).any(contains) {
                 format!("{extendee} has no extension range with the number {number}")
             } else if !used.insert((target.id, number))
                 || message.all_fields().any(|it| it.number == number)
@@ -249,7 +249,7 @@ impl<'a> Symbols<'a> {
                 return Err(invalid(format!("{name} uses field number {} twice", field.number)));
             }
         }
-        let ranges = || message.extension_ranges.iter().flatten();
+        let ranges = || message.extension_ranges.iter().flat_map(|it| &it.ranges);
         at_most(ranges().count(), MAX_EXTENSION_RANGES, "extension ranges in a message")?;
         if ranges().any(|range| matches!(range, Range::Name(_))) {
             return Err(invalid(format!("an extension range of {name} is not a number")));

@@ -73,12 +73,13 @@ impl Wire {
     }
 
     /// `end_offset` is 1 if the descriptor excludes the end of a range, and 0 if it includes it.
-    fn ranges(&mut self, number: u32, statements: &[Vec<Range>], end_offset: i32) {
-        for range in statements.iter().flatten() {
+    fn ranges(&mut self, number: u32, ranges: &[Range], end_offset: i32, options: &Wire) {
+        for range in ranges {
             if let Range::Numbers(first, last) = *range {
                 let mut wire = Wire::default();
                 wire.integer(1, first);
                 wire.integer(2, last.unwrap_or(first).saturating_add(end_offset));
+                wire.options(3, options);
                 self.message(number, &wire);
             }
         }
@@ -86,7 +87,7 @@ impl Wire {
 
     /// In messages and in enums, the names are the field after the ranges.
     fn reserved(&mut self, number: u32, statements: &[Vec<Range>], end_offset: i32) {
-        self.ranges(number, statements, end_offset);
+        statements.iter().for_each(|it| self.ranges(number, it, end_offset, &Wire::default()));
         for range in statements.iter().flatten() {
             if let Range::Name(name) = range {
                 self.bytes(number + 1, name);
@@ -258,7 +259,12 @@ impl Writer<'_> {
             3,
             &mut wire,
         )?;
-        wire.ranges(5, &message.extension_ranges, 1);
+        for statement in &message.extension_ranges {
+            let options = self.options(scope, "ExtensionRange", &statement.options)?;
+            // Each range gets its own copy of the options.
+            self.symbols.budget.spend(statement.ranges.len() * options.0.len())?;
+            wire.ranges(5, &statement.ranges, 1, &options);
+        }
         self.extensions(scope, &message.declarations, 6, &mut wire)?;
         match self.for_client() {
             false if message.is_map_entry() => wire.message(7, &map_entry_options()),

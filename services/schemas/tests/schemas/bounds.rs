@@ -196,9 +196,13 @@ fn shared_types_are_compared_once() {
 #[test]
 fn work_is_limited() {
     on_small_stack(|| {
-        let constants: Vec<_> = (0..1500).map(|it| format!(r#"{{"const":{it}}}"#)).collect();
-        let wide = parse(Json, &format!(r#"{{"oneOf":[{}]}}"#, constants.join(",")));
-        assert_limited(check_compatibility(CompatibilityLevel::Backward, &wide, &[&wide]));
+        // Every alternative changes and moves, so most pairs are compared.
+        let wide = |values: fn(i32) -> Vec<i32>| {
+            let members = (0..1500).map(|it| serde_json::json!({ "enum": values(it) }));
+            parse(Json, &serde_json::json!({ "oneOf": Vec::from_iter(members) }).to_string())
+        };
+        let (old, new) = (wide(|it| vec![it]), wide(|it| vec![1499 - it, -1]));
+        assert_limited(check_compatibility(CompatibilityLevel::Backward, &new, &[&old]));
         // A block of 2^25 items that are zero bytes long.
         assert_limited(
             parse(Avro, r#"{"type":"array","items":"null"}"#).decode(&[0x80, 0x80, 0x80, 0x20, 0]),

@@ -5,6 +5,7 @@ mod bounds;
 mod java;
 mod json_schema;
 mod logical;
+mod migration;
 mod protobuf;
 mod recorded;
 
