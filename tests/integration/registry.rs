@@ -5,6 +5,7 @@ mod failover;
 mod http;
 mod isolation;
 mod limits;
+mod lookups;
 mod recorded;
 mod rules;
 mod security;

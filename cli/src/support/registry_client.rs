@@ -24,6 +24,8 @@ use crate::support::error::CliError;
 use crate::support::password::password;
 use crate::support::settings::Settings;
 
+/// Makes references name their context. Otherwise they would be fetched from the default one.
+const QUALIFIED: &str = "referenceFormat=qualified";
 /// The address of the registry of `corelog dev`.
 const DEFAULT_URL: &str = "http://127.0.0.1:8081";
 const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
@@ -326,14 +328,18 @@ impl RegistryClient {
         subject: &str,
         version: Version,
     ) -> Result<Registered, RegistryError> {
-        self.get(&format!("/subjects/{}/versions/{version}", escape(subject)))
+        self.get(&format!("/subjects/{}/versions/{version}?{QUALIFIED}", escape(subject)))
     }
 
     /// Fetches and parses the schema of a record. `subject` selects the context of a numeric id.
     pub(crate) fn schema(&self, id: SchemaId, subject: &str) -> Result<Schema, RegistryError> {
         self.parse(&self.get(&match id {
-            SchemaId::Number(id) => format!("/schemas/ids/{id}?subject={}", escape(subject)),
-            SchemaId::Guid(guid) => format!("/schemas/guids/{}", uuid::Uuid::from_bytes(guid)),
+            SchemaId::Number(id) => {
+                format!("/schemas/ids/{id}?subject={}&{QUALIFIED}", escape(subject))
+            }
+            SchemaId::Guid(guid) => {
+                format!("/schemas/guids/{}?{QUALIFIED}", uuid::Uuid::from_bytes(guid))
+            }
         })?)
     }
 
@@ -362,7 +368,10 @@ impl RegistryClient {
                 let (what, limit) = ("references", MAX_REFERENCES);
                 return Err(service_schemas::Error::LimitExceeded { what, limit }.into());
             }
-            let path = format!("/subjects/{}/versions/{version}?deleted=true", escape(subject));
+            let path = format!(
+                "/subjects/{}/versions/{version}?deleted=true&{QUALIFIED}",
+                escape(subject)
+            );
             let referenced: Definition = self.get(&path)?;
             *bytes += referenced.schema.len();
             if *bytes > MAX_REFERENCE_BYTES {

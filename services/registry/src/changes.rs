@@ -8,6 +8,7 @@ use service_schemas::CompatibilityLevel;
 use crate::error::{INVALID_CONFIG, Result, error, subject_not_found};
 use crate::record::{Config, Mode, Record, SchemaVersion};
 use crate::state::{State, Stored, VersionSelector};
+use crate::subject::context_scope;
 
 /// Settings of Confluent that have no effect here, and are rejected for that reason.
 const UNSUPPORTED_CONFIGS: [&str; 10] = [
@@ -59,7 +60,7 @@ pub(crate) fn delete_version(
             "Version {version} of '{subject}' must be soft-deleted before it is removed."
         ));
     }
-    if let Some(referrer) = state.referrers(schema).next() {
+    if let Some(referrer) = state.referrers(schema, false).next() {
         return Err(still_referenced(schema, referrer));
     }
     let records = if permanent {
@@ -88,7 +89,7 @@ pub(crate) fn delete_subject(state: &State, subject: &str, permanent: bool) -> R
     }
     let mut versions: Vec<_> = state.versions(subject, permanent).collect();
     for schema in &versions {
-        if let Some(referrer) = state.referrers(schema).find(|it| &*it.subject != subject) {
+        if let Some(referrer) = state.referrers(schema, false).find(|it| &*it.subject != subject) {
             return Err(still_referenced(schema, referrer));
         }
     }
@@ -201,8 +202,17 @@ pub(crate) fn set_mode(
     Ok(Change { records, response: json!({ "mode": mode }) })
 }
 
-pub(crate) fn delete_mode(state: &State, scope: &str) -> Result<Change> {
-    let mode = state.modes.get(scope).ok_or_else(|| subject_not_found(scope))?;
-    let records = vec![Record::Mode { scope: scope.to_owned(), mode: None }];
-    Ok(Change { records, response: json!({ "mode": mode }) })
+/// If `recursive` is set and `scope` is a context, also deletes the modes of its subjects.
+pub(crate) fn delete_mode(state: &State, scope: &str, recursive: bool) -> Result<Change> {
+    let response = match state.modes.get(scope) {
+        Some(mode) => json!({ "mode": mode }),
+        None if recursive => json!({}),
+        None => return Err(subject_not_found(scope)),
+    };
+    let is_deleted = |it: &&String| *it == scope || recursive && context_scope(it) == scope;
+    let deleted = state.modes.keys().filter(is_deleted).cloned();
+    Ok(Change {
+        records: deleted.map(|scope| Record::Mode { scope, mode: None }).collect(),
+        response,
+    })
 }

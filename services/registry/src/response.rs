@@ -17,6 +17,24 @@ pub(crate) enum Field {
     MaxId,
 }
 
+/// A value of the parameter `format`. Each applies to one schema type, and leaves the others as is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Format {
+    /// Avro with its references written inline.
+    Resolved,
+    /// A Protobuf descriptor in base64.
+    Serialized,
+}
+
+impl Format {
+    pub(crate) fn applies_to(self, schema: &SchemaVersion) -> bool {
+        match self {
+            Self::Resolved => schema.definition.schema_type == "AVRO",
+            Self::Serialized => schema.definition.schema_type == "PROTOBUF",
+        }
+    }
+}
+
 pub(crate) const ALL_FIELDS: &[Field] = &[Field::Subject, Field::Version, Field::Id, Field::Status];
 
 /// A schema in a response. It borrows the text, to keep lookups by id cheap.
@@ -32,7 +50,7 @@ pub(crate) struct SchemaResponse<'a> {
     guid: String,
     schema_type: &'a str,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
-    references: &'a [SchemaReference],
+    pub(crate) references: &'a [SchemaReference],
     #[serde(skip_serializing_if = "Option::is_none")]
     metadata: Option<&'a JsonText>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -159,6 +159,13 @@ impl State {
             .ok_or_else(|| error!(VERSION_NOT_FOUND, "Version {version} not found."))
     }
 
+    /// For a subject of the default context, the subjects with its name in the other contexts.
+    pub(crate) fn in_other_contexts(&self, subject: &str) -> Vec<String> {
+        let (DEFAULT_CONTEXT, name) = subject::split(subject) else { return Vec::new() };
+        let qualified = self.contexts.iter().map(|context| subject::qualify(context, name));
+        qualified.filter(|it| it != subject && self.subjects.contains_key(&**it)).collect()
+    }
+
     /// The subjects that match `prefix`, sorted, including the soft-deleted ones.
     pub(crate) fn subjects<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
         self.subjects.keys().map(|it| &**it).filter(move |it| subject::has_prefix(it, prefix))
@@ -199,17 +206,19 @@ impl State {
         self.by_guid.get(guid)
     }
 
-    /// The versions that reference `schema` and are not deleted.
+    /// The versions that reference `schema`.
     pub(crate) fn referrers(
         &self,
         schema: &SchemaVersion,
+        include_deleted: bool,
     ) -> impl Iterator<Item = &Stored> + use<'_> {
-        self.by_reference.get((schema.subject.to_string(), schema.version)).filter(|it| !it.deleted)
+        let all = self.by_reference.get((schema.subject.to_string(), schema.version));
+        all.filter(move |it| include_deleted || !it.deleted)
     }
 
     /// Whether any version references `schema`, even a soft-deleted one.
     pub(crate) fn is_referenced(&self, schema: &SchemaVersion) -> bool {
-        self.by_reference.get((schema.subject.to_string(), schema.version)).next().is_some()
+        self.referrers(schema, true).next().is_some()
     }
 
     /// All contexts, sorted, starting with the default context.

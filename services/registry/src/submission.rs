@@ -17,9 +17,9 @@ use tokio::time::Instant;
 
 use crate::Parsing;
 use crate::changes::{Change, require_writable};
-use crate::error::{Result, error, invalid_schema, schema_not_found};
+use crate::error::{Result, TIMEOUT, error, invalid_schema, schema_not_found};
 use crate::record::{Config, Definition, JsonText, Mode, Record, SchemaReference, SchemaVersion};
-use crate::response::{ALL_FIELDS, Field, schema_json};
+use crate::response::{ALL_FIELDS, Field, Format, schema_json};
 use crate::state::{State, Stored, VersionSelector};
 use crate::store::Store;
 use crate::subject::{self, ANY_CONTEXT, GLOBAL_SCOPE};
@@ -42,15 +42,23 @@ pub(crate) struct Submission {
     pub(crate) subject: String,
     pub(crate) request: SchemaRequest,
     pub(crate) normalize: bool,
+    pub(crate) format: Option<Format>,
     pub(crate) permissions: Permissions,
     /// No further version is parsed after this time.
     pub(crate) deadline: Instant,
-    /// The definition that a registration has found to be new and valid, and on which state.
-    pub(crate) checked: Mutex<Option<(Inputs, Arc<Definition>)>>,
+    pub(crate) checked: Mutex<Option<Checked>>,
+}
+
+/// A definition that a registration has found to be new and valid.
+pub(crate) struct Checked {
+    inputs: Inputs,
+    definition: Arc<Definition>,
+    /// The schema in the response. It is built early, because formatting parses and can fail.
+    text: Value,
 }
 
 /// The part of the state on which the validity of a new schema depends.
-pub(crate) struct Inputs {
+struct Inputs {
     config: Config,
     mode: Mode,
     /// The subject's versions and the schema's references. A change replaces their allocations.
@@ -68,6 +76,7 @@ impl PartialEq for Inputs {
 struct Candidate {
     schema: Schema,
     definition: Definition,
+    is_normalized: bool,
 }
 
 /// The direct and indirect references of a schema, each after its own references.
@@ -140,16 +149,63 @@ pub(crate) fn parse_stored(store: &Store, stored: &SchemaVersion) -> Result<Sche
     parsed.map_err(|cause| error!(INVALID_SCHEMA, "Stored version {version} is unusable: {cause}"))
 }
 
+/// The text of a stored schema in `format`. The resolved form needs `read` on all references.
+pub(crate) fn formatted(
+    store: &Store,
+    stored: &SchemaVersion,
+    format: Format,
+    permissions: &Permissions,
+) -> Result<String> {
+    if format == Format::Serialized {
+        return parse_stored(store, stored)?.serialized().map_err(invalid_schema);
+    }
+    // The same versions must be authorized and parsed, because an import can replace one.
+    let dependencies =
+        Dependencies::of(&store.state(), &stored.subject, &stored.definition.references)?;
+    dependencies.authorize(permissions)?;
+    let parsed =
+        Schema::parse_stored(SchemaType::Avro, &stored.definition.text, &dependencies.references());
+    parsed.and_then(|it| it.resolved()).map_err(invalid_schema)
+}
+
 impl Submission {
-    /// `POST /subjects/{subject}`.
-    pub(crate) fn lookup(&self, store: &Store, include_deleted: bool) -> Result<Value> {
+    /// `POST /subjects/{subject}`. A subject of the default context that lacks the schema is also
+    /// searched in the other contexts, where the caller may read it.
+    pub(crate) fn lookup(mut self, store: &Store, include_deleted: bool) -> Result<Value> {
+        let failure = match self.lookup_in_subject(store, include_deleted) {
+            Err(error) if error.status() == 404 => error,
+            result => return result,
+        };
+        let mut others = store.state().in_other_contexts(&self.subject);
+        others.retain(|it| self.permissions.allows(Operation::Read, &subject::resource(it)));
+        for other in others {
+            self.check_deadline()?;
+            self.subject = other;
+            match self.lookup_in_subject(store, include_deleted) {
+                // The request's references need not exist in every context.
+                Err(error) if error.code != TIMEOUT => {}
+                result => return result,
+            }
+        }
+        Err(failure)
+    }
+
+    fn response(&self, store: &Store, schema: &SchemaVersion, fields: &[Field]) -> Result<Value> {
+        let mut response = schema_json(schema, fields);
+        if let Some(format) = self.format.filter(|it| it.applies_to(schema)) {
+            response["schema"] = formatted(store, schema, format, &self.permissions)?.into();
+        }
+        Ok(response)
+    }
+
+    fn lookup_in_subject(&self, store: &Store, include_deleted: bool) -> Result<Value> {
         store.state().version(&self.subject, VersionSelector::Latest, include_deleted)?;
         let candidate = self.parse(store)?;
         let found = self.find(store, &candidate, include_deleted)?.ok_or_else(schema_not_found)?;
         // Confluent adds the status only if the texts differ.
         let is_identical = found.definition.text == candidate.definition.text;
         let fields = [Field::Subject, Field::Version, Field::Id];
-        Ok(schema_json(&found, if is_identical { &fields } else { ALL_FIELDS }))
+        self.response(store, &found, if is_identical { &fields } else { ALL_FIELDS })
     }
 
     /// `POST /compatibility/subjects/{subject}/versions[/{version}]`. Returns the violations.
@@ -179,8 +235,10 @@ impl Submission {
             return Err(error!(INVALID_SUBJECT, "The subject {subject:?} is empty or reserved."));
         }
         let (mut checked, inputs) = (self.checked.blocking_lock(), self.inputs(&store.state()));
-        if let Some((_, definition)) = checked.as_ref().filter(|(known, _)| *known == inputs) {
-            return self.add_version(&store.state(), Arc::clone(definition)).map(Some);
+        if let Some(checked) = checked.as_ref().filter(|it| it.inputs == inputs) {
+            let mut change = self.add_version(&store.state(), Arc::clone(&checked.definition))?;
+            change.response["schema"] = checked.text.clone();
+            return Ok(Some(change));
         }
         if parsing == Parsing::Forbidden {
             return Ok(None);
@@ -194,7 +252,10 @@ impl Submission {
             // Confluent adds the status only if the request has a version.
             let fields = [Field::Id, Field::Version, Field::Status];
             let fields = if self.request.version.is_some() { &fields[..] } else { &fields[..2] };
-            return Ok(Some(Change { records: Vec::new(), response: schema_json(&found, fields) }));
+            return Ok(Some(Change {
+                records: Vec::new(),
+                response: self.response(store, &found, fields)?,
+            }));
         }
         let is_import = require_writable(&store.state(), subject)? == Mode::Import;
         if is_import != id.is_some() {
@@ -210,10 +271,15 @@ impl Submission {
         // A reference to the latest version may have resolved to one that was added and deleted
         // during the parsing. Comparing the inputs would not show that.
         let exists = |reference| resolve(&state, subject, reference, is_import).is_ok();
-        if self.inputs(&state) == inputs && definition.references.iter().all(exists) {
-            *checked = Some((inputs, Arc::clone(&definition)));
+        let is_current = self.inputs(&state) == inputs && definition.references.iter().all(exists);
+        let mut change = self.add_version(&state, Arc::clone(&definition))?;
+        drop(state);
+        if let Some(Record::Schema(added)) = change.records.last() {
+            change.response = self.response(store, added, &[Field::Id, Field::Version])?;
         }
-        self.add_version(&state, definition).map(Some)
+        let text = change.response["schema"].clone();
+        *checked = is_current.then_some(Checked { inputs, definition, text });
+        Ok(Some(change))
     }
 
     fn id_and_version(&self) -> (Option<i32>, Option<i32>) {
@@ -345,7 +411,7 @@ impl Submission {
             rule_set: rule_set.clone().and_then(without_nulls),
             text,
         };
-        Ok(Candidate { schema, definition })
+        Ok(Candidate { schema, definition, is_normalized: normalize })
     }
 
     /// The latest version of the subject that is equivalent to `candidate`.
@@ -356,12 +422,27 @@ impl Submission {
         include_deleted: bool,
     ) -> Result<Option<Stored>> {
         let wanted = &candidate.definition;
+        let is_identical = |stored: &Definition| {
+            // Earlier releases kept this line in normalized schemas.
+            let text = stored
+                .text
+                .strip_prefix("syntax = \"proto2\";\n")
+                .filter(|_| candidate.is_normalized);
+            stored.references == wanted.references && text.unwrap_or(&stored.text) == wanted.text
+        };
+        // Equivalent schemas differ at most in order, so their texts have the same length.
+        let may_be_reordered = |stored: &Definition| {
+            stored.references == wanted.references && stored.text.len() == wanted.text.len()
+        };
+        let may_be_inlined = |stored: &Definition| {
+            candidate.schema.schema_type() == SchemaType::Avro
+                && wanted.references.is_empty()
+                && !stored.references.is_empty()
+        };
         let may_match = |stored: &&Stored| {
             let stored = &stored.definition;
-            // Equivalent schemas differ at most in order, so their texts have the same length.
-            stored.text.len() == wanted.text.len()
+            (may_be_reordered(stored) || may_be_inlined(stored) || is_identical(stored))
                 && stored.schema_type == wanted.schema_type
-                && stored.references == wanted.references
                 && (wanted.metadata.is_none() || stored.metadata == wanted.metadata)
                 && (wanted.rule_set.is_none() || stored.rule_set == wanted.rule_set)
         };
@@ -372,12 +453,16 @@ impl Submission {
             .filter(may_match)
             .cloned()
             .collect();
-        if let Some(identical) = versions.iter().find(|it| it.definition.text == wanted.text) {
+        if let Some(identical) = versions.iter().find(|it| is_identical(&it.definition)) {
             return Ok(Some(Arc::clone(identical)));
         }
         for stored in versions {
             self.check_deadline()?;
-            if parse_stored(store, &stored).is_ok_and(|it| candidate.schema.is_equivalent(&it)) {
+            let is_equivalent = |parsed: Schema| match may_be_inlined(&stored.definition) {
+                true => candidate.schema.resolves_like(&parsed) == Ok(true),
+                false => candidate.schema.is_equivalent(&parsed),
+            };
+            if parse_stored(store, &stored).is_ok_and(is_equivalent) {
                 return Ok(Some(stored));
             }
         }

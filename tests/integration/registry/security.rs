@@ -113,6 +113,9 @@ fn callers_are_authenticated_authorized_and_audited() {
     assert_eq!(bob.code("POST /subjects/orders-value/versions", &avro(&["b"])), 40301);
     admin.register("a-secret", &avro(&[]));
     admin.register(":.hidden:orders-value", &avro(&["hidden"]));
+    admin.register(":.hidden:orders-old", &avro(&["hidden"]));
+    assert_eq!(alice.code("GET /subjects/orders-old/versions/1", NONE), 40401);
+    assert_eq!(alice.code("POST /subjects/orders-value", &avro(&["hidden"])), 40403);
     assert_eq!(alice.get("/subjects"), json!(["orders-value"]));
     assert_eq!(alice.get("/contexts"), json!(["."]));
     assert_eq!(alice.get("/schemas").as_array().unwrap().len(), 1);
@@ -199,5 +202,6 @@ fn references_reveal_nothing_of_a_forbidden_subject() {
     eventually("the new ACL", || registry.code("GET /schemas/ids/1", NONE) == 40301);
     assert_eq!(registry.code("POST /subjects/own/versions", &referring("shared")), 40301);
     assert!(!has_details());
+    assert_eq!(registry.code("GET /schemas/ids/2?format=resolved", NONE), 40301);
     fixture.finish();
 }

@@ -10,13 +10,13 @@ use uuid::Uuid;
 
 use super::not_found;
 use super::request::{Request, parse_version};
-use crate::error::{Result, error, invalid_schema, schema_not_found};
+use crate::error::{Result, error, schema_not_found};
 use crate::record::JsonText;
 use crate::response::{ALL_FIELDS, Field, SchemaResponse};
 use crate::state::{State, Stored, VersionSelector};
 use crate::store::Store;
 use crate::subject::{self, ANY_CONTEXT, DEFAULT_CONTEXT};
-use crate::submission::parse_stored;
+use crate::submission::formatted;
 
 /// Schemas in one response of `GET /schemas`, as in Confluent.
 const MAX_LISTED_SCHEMAS: usize = 1000;
@@ -85,13 +85,15 @@ impl Request {
 
     pub(super) async fn list_contexts(&self) -> Result<Value> {
         let state = self.synced().await?.state();
+        let is_selected =
+            |it: &&str| it.starts_with(self.parameter("contextPrefix").unwrap_or_default());
         if self.allows(Operation::Describe, "") {
-            return self.list(state.contexts().into_iter());
+            return self.list(state.contexts().into_iter().filter(is_selected));
         }
         let subjects =
             state.subjects(ANY_CONTEXT).filter(|it| self.allows(Operation::Describe, it));
         let contexts = subjects.map(|it| subject::split(it).0).chain([DEFAULT_CONTEXT]);
-        self.list(contexts.collect::<BTreeSet<_>>().into_iter())
+        self.list(contexts.filter(is_selected).collect::<BTreeSet<_>>().into_iter())
     }
 
     pub(super) async fn list_subjects(&self) -> Result<Value> {
@@ -108,6 +110,10 @@ impl Request {
         let subject = self.authorize(Operation::Describe, subject)?;
         let state = self.synced().await?.state();
         state.version(&subject, VersionSelector::Latest, self.is_listed(true))?;
+        if self.flag("deletedAsNegative") {
+            let signed = |it: &Stored| i64::from(it.version) * if it.deleted { -1 } else { 1 };
+            return self.list(state.versions(&subject, true).map(signed));
+        }
         let versions = state.versions(&subject, true).filter(|it| self.is_listed(it.deleted));
         self.list(versions.map(|it| it.version))
     }
@@ -152,8 +158,16 @@ impl Request {
     ) -> Result<String> {
         let subject = self.authorize(Operation::Read, subject)?;
         let selector = parse_version(version)?;
-        let store = self.synced().await?;
-        let schema = Arc::clone(store.state().version(&subject, selector, self.flag("deleted"))?);
+        let schema = {
+            let state = self.synced().await?.state();
+            let find =
+                |subject: &str| state.version(subject, selector, self.flag("deleted")).cloned();
+            find(&subject).or_else(|error| {
+                let others = state.in_other_contexts(&subject);
+                let mut readable = others.iter().filter(|it| self.allows(Operation::Read, it));
+                readable.find_map(|it| find(it).ok()).ok_or(error)
+            })?
+        };
         self.format(&schema, ALL_FIELDS, form).await
     }
 
@@ -182,7 +196,8 @@ impl Request {
         let subject = self.authorize(Operation::Read, subject)?;
         let selector = parse_version(version)?;
         let state = self.synced().await?.state();
-        let referrers = state.referrers(state.version(&subject, selector, true)?);
+        let referrers =
+            state.referrers(state.version(&subject, selector, true)?, self.flag("deleted"));
         let visible = referrers.filter(|it| self.allows(Operation::Describe, &it.subject));
         self.list(visible.map(|it| it.id).collect::<BTreeSet<_>>().into_iter())
     }
@@ -266,23 +281,27 @@ impl Request {
         Ok(versions)
     }
 
-    /// Builds the response body for `schema` and applies `format=serialized`.
+    /// Builds the response body for `schema` and applies `format` and `referenceFormat`.
     async fn format(&self, schema: &Stored, fields: &[Field], form: Form) -> Result<String> {
         let mut response = SchemaResponse::new(schema, fields);
         if fields.contains(&Field::MaxId) {
             let context = subject::split(&schema.subject).0;
             response.max_id = Some(self.registry.store.state().max_id(context));
         }
-        let serialized;
-        if self.parameter("format") == Some("serialized")
-            && schema.definition.schema_type == "PROTOBUF"
-        {
-            let schema = Arc::clone(schema);
-            let serialize = move |store: &Store| {
-                parse_stored(store, &schema)?.serialized().map_err(invalid_schema)
-            };
-            serialized = self.registry.compute(&self.permissions, serialize).await?;
-            response.schema = &serialized;
+        let (text, mut references);
+        if let Some(format) = self.schema_format()?.filter(|it| it.applies_to(schema)) {
+            let (schema, permissions) = (Arc::clone(schema), self.permissions.clone());
+            let work = move |store: &Store| formatted(store, &schema, format, &permissions);
+            text = self.registry.compute(&self.permissions, work).await?;
+            response.schema = &text;
+        }
+        if self.parameter("referenceFormat") == Some("qualified") {
+            references = schema.definition.references.clone();
+            for reference in &mut references {
+                reference.subject =
+                    subject::qualify(subject::split(&schema.subject).0, &reference.subject);
+            }
+            response.references = &references;
         }
         match form {
             Form::Object => serde_json::to_string(&response).map_err(crate::internal),

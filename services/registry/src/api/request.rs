@@ -13,6 +13,7 @@ use service_http::{ApiError, Caller, MAX_BODY_BYTES, Permissions};
 
 use crate::Registry;
 use crate::error::{Result, error};
+use crate::response::Format;
 use crate::state::VersionSelector;
 use crate::subject::{self, ANY_CONTEXT, DEFAULT_CONTEXT};
 
@@ -22,6 +23,9 @@ const ACCEPTED_MEDIA_TYPES: [&str; 4] = [
     "application/json",
     "application/octet-stream",
 ];
+/// Parameters of Confluent's API that are rejected, because ignoring them gives a wrong result.
+const UNSUPPORTED_PARAMETERS: [&str; 6] =
+    ["aliases", "associationType", "findTags", "lifecycle", "resourceType", "ruleType"];
 /// JSON values in a body. A parsed value can take a hundred times the memory of its text.
 const MAX_BODY_VALUES: usize = 4096;
 
@@ -78,7 +82,12 @@ impl Request {
     ) -> Result<Self> {
         let (head, body) = http.into_parts();
         let query = form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes());
-        let query = query.into_owned().collect();
+        let query: Vec<(String, String)> = query.into_owned().collect();
+        let mut used =
+            query.iter().filter(|(_, it)| !it.is_empty() && !it.eq_ignore_ascii_case("false"));
+        if let Some((name, _)) = used.find(|(name, _)| UNSUPPORTED_PARAMETERS.contains(&&**name)) {
+            return Err(ApiError::new(400, format_args!("The parameter {name} is not supported.")));
+        }
         let context = context.map(|it| it.trim_matches(':'));
         if context.is_some_and(|it| it.contains(':')) {
             return Err(error!(INVALID_SUBJECT, "The name of a context cannot contain a colon."));
@@ -105,6 +114,16 @@ impl Request {
     /// A boolean parameter. Python clients send `True` and `False`.
     pub(super) fn flag(&self, name: &str) -> bool {
         self.parameter(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    }
+
+    /// The parameter `format`. Fails with 400.
+    pub(super) fn schema_format(&self) -> Result<Option<Format>> {
+        match self.parameter("format").unwrap_or_default().trim() {
+            "" | "default" => Ok(None),
+            "resolved" => Ok(Some(Format::Resolved)),
+            "serialized" => Ok(Some(Format::Serialized)),
+            _ => Err(ApiError::new(400, "The format must be default, resolved or serialized.")),
+        }
     }
 
     /// The canonical form of a subject from the request.

@@ -64,6 +64,7 @@ impl Request {
             subject,
             request,
             normalize,
+            format: self.schema_format()?,
             permissions,
             deadline,
             checked: Default::default(),
@@ -112,7 +113,12 @@ impl Request {
     }
 
     pub(super) async fn delete_mode(&self, scope: &str) -> Result<Value> {
-        self.change("delete mode", self.mode_scope(scope)?, changes::delete_mode).await
+        let recursive = self.flag("recursive");
+        let action = if recursive { "delete modes recursively" } else { "delete mode" };
+        self.change(action, self.mode_scope(scope)?, move |state, it| {
+            changes::delete_mode(state, it, recursive)
+        })
+        .await
     }
 
     /// Any mode requires `alter` on the registry: an import chooses ids that all subjects share.
