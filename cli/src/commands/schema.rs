@@ -411,15 +411,9 @@ impl<'a> Run<'a> {
         version: Option<Version>,
         permanent: bool,
     ) -> Result<(), CliError> {
-        // Resolve `latest` once: it means another version after the soft deletion. A request for
-        // `latest` could return the version of a subject in another context.
+        // Resolve `latest` once: it means another version after the soft deletion.
         let version = match version {
-            Some(Version::Latest) => {
-                let all: Vec<i32> =
-                    self.client.get(&format!("/subjects/{}/versions", escape(subject)))?;
-                let missing = || CliError::Usage(format!("subject {subject} has no version"));
-                Some(all.into_iter().max().ok_or_else(missing)?)
-            }
+            Some(Version::Latest) => Some(self.client.version(subject, Version::Latest)?.version),
             Some(Version::Number(number)) => Some(number),
             None => None,
         };

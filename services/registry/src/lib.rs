@@ -29,7 +29,7 @@ use service_http::{ApiError, Authorizer, Context, KeyedSemaphore, Permissions};
 use service_schemas::limits::cancellable;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use crate::changes::Change;
 use crate::error::{Result, error};
@@ -42,7 +42,6 @@ const MAX_PARSERS: usize = 4;
 /// No new attempt starts after this time. It is shorter than the HTTP request timeout, so that the
 /// response can name the cause.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(25);
-const MAX_RETRY_BACKOFF_MS: u32 = 500;
 
 /// Builds the registry's handler. Pass it to [`service_http::Server::start`]. Once the schemas and
 /// configs take about `max_bytes` of memory, writes that add to them fail with 42209.
@@ -180,7 +179,6 @@ impl Registry {
         deadline: Instant,
     ) -> Result<Option<Value>> {
         let mut planned = Some(planned).filter(|(base, _)| *base == self.store.state().last_offset);
-        let mut backoff_ms = 10;
         loop {
             if planned.is_none() {
                 let synced = timeout_at(deadline, self.store.sync()).await;
@@ -192,7 +190,7 @@ impl Registry {
             if change.records.is_empty() {
                 return Ok(Some(change.response));
             }
-            let cause = match writer.append(base, &change.records).await {
+            let cause = match writer.append(base, &change.records, deadline).await {
                 Ok(()) => {
                     audit.log(&change.response);
                     return Ok(Some(change.response));
@@ -202,10 +200,6 @@ impl Registry {
             };
             self.store.metrics.count("write_retries");
             tracing::debug!(cause, "retrying a write to the schema registry");
-            // Jitter keeps two instances from fencing each other repeatedly.
-            let random = self.store.bridge.run(async |session| session.world.random()).await?;
-            sleep(Duration::from_millis(random % u64::from(backoff_ms))).await;
-            backoff_ms = MAX_RETRY_BACKOFF_MS.min(2 * backoff_ms);
             if Instant::now() >= deadline {
                 return Err(error!(TIMEOUT, "The write timed out: {cause}"));
             }

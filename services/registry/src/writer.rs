@@ -16,6 +16,7 @@ use client::{
 };
 use service_http::{ApiError, Session};
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 
 use crate::error::{Result, error};
 use crate::record::Record;
@@ -29,6 +30,10 @@ const MAX_REPLICATION_FACTOR: usize = 3;
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long another writer's open transaction may take to finish before that writer is fenced.
 const FENCING_DELAY: Duration = Duration::from_secs(1);
+/// Bounds on how long another writer may go without a commit before it counts as idle.
+const IDLE_TIME_MIN: Duration = Duration::from_millis(50);
+const IDLE_TIME_MAX: Duration = Duration::from_secs(3);
+const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A key and a value; no value is a tombstone.
 type Encoded = (String, Option<String>);
@@ -46,6 +51,7 @@ type AppendResult<T = ()> = std::result::Result<T, AppendError>;
 struct Append {
     base: Option<i64>,
     records: Vec<Encoded>,
+    deadline: Instant,
     result: oneshot::Sender<AppendResult>,
 }
 
@@ -66,8 +72,20 @@ impl Writer {
         let shared = Arc::clone(store);
         let task = store.bridge.spawn(async move |session| {
             let mut task = WriterTask { store: shared, session, cluster: None, producer: None };
-            while let Some(Append { base, records, result }) = appends.recv().await {
-                drop(result.send(task.append(base, records).await));
+            let mut write_time = Duration::ZERO;
+            while let Some(Append { base, records, deadline, result }) = appends.recv().await {
+                let began = task.session.world.now();
+                let outcome = task.append(base, records).await;
+                let took = task.session.world.now().since(began);
+                match outcome {
+                    Ok(()) => write_time = took,
+                    // The producer is lost, usually because another instance has fenced it.
+                    Err(AppendError::Retry(_)) if task.producer.is_none() => {
+                        task.yield_to_other_writer(write_time.max(took), deadline).await;
+                    }
+                    Err(_) => {}
+                }
+                drop(result.send(outcome));
             }
         });
         task.await?;
@@ -75,8 +93,13 @@ impl Writer {
     }
 
     /// Commits `records` if the last committed record is still at offset `base`, and waits until
-    /// the local state includes them.
-    pub(crate) async fn append(&self, base: Option<i64>, records: &[Record]) -> AppendResult {
+    /// the local state includes them. A wait for another writer's turn ends by `deadline`.
+    pub(crate) async fn append(
+        &self,
+        base: Option<i64>,
+        records: &[Record],
+        deadline: Instant,
+    ) -> AppendResult {
         let records: Vec<_> = records.iter().map(Record::encode).collect();
         let size = |(key, value): &Encoded| key.len() + value.as_ref().map_or(0, String::len);
         if records.iter().any(|record| size(record) > MAX_RECORD_BYTES) {
@@ -85,7 +108,7 @@ impl Writer {
             return Err(AppendError::Fatal(error));
         }
         let (result, receiver) = oneshot::channel();
-        self.0.send(Append { base, records, result }).await.map_err(fatal)?;
+        self.0.send(Append { base, records, deadline, result }).await.map_err(fatal)?;
         receiver.await.map_err(fatal)?
     }
 }
@@ -104,9 +127,8 @@ impl WriterTask {
                 prepare_topic(&cluster).await?;
                 self.store.start_reader().await.map_err(AppendError::Fatal)?;
                 let end = end_offset(&cluster, OffsetQuery::Latest).await?;
-                if self.catch_up(end, FENCING_DELAY).await && self.last_offset() != base {
-                    return Err(conflict());
-                }
+                // Take over even if `base` is outdated. Otherwise a busy writer starves this one.
+                self.catch_up(end, FENCING_DELAY).await;
                 new_producer(&cluster)?
             }
         };
@@ -145,6 +167,26 @@ impl WriterTask {
         }
         self.producer = committed.is_ok().then_some((producer, Some(last)));
         Ok(())
+    }
+
+    /// Waits until the current writer is idle, or has just committed and has had its turn. A change
+    /// of the writer costs about two writes, so a turn lasts for several times `write_time`.
+    async fn yield_to_other_writer(&self, write_time: Duration, deadline: Instant) {
+        let world = &self.session.world;
+        // Jitter keeps the waiting instances from taking over at the same time.
+        let jitter = 1.0 + (world.random() % 500) as f64 / 1000.0;
+        let idle_time = (write_time * 6).clamp(IDLE_TIME_MIN, IDLE_TIME_MAX).mul_f64(jitter);
+        let end_of_turn = world.now() + idle_time * 3 / 2;
+        let (mut offset, mut committed_at) = (self.last_offset(), world.now());
+        while committed_at < end_of_turn
+            && world.now() < committed_at + idle_time
+            && Instant::now() < deadline
+        {
+            world.sleep(COMMIT_POLL_INTERVAL).await;
+            if offset != self.last_offset() {
+                (offset, committed_at) = (self.last_offset(), world.now());
+            }
+        }
     }
 
     fn last_offset(&self) -> Option<i64> {
