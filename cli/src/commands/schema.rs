@@ -16,13 +16,13 @@ use crate::support::args::ClusterArgs;
 use crate::support::error::CliError;
 use crate::support::print::{new_table, print_line};
 use crate::support::registry_client::{
-    Definition, Registered, RegistryClient, RegistryClientArgs, RegistryError, Version, escape,
+    Definition, Registered, RegistryClient, RegistryClientArgs, RegistryError, SUBJECT_NOT_FOUND,
+    Version, escape,
 };
 
 /// The exit code of `check` for an incompatible schema. Errors exit with 1, usage errors with 2.
 const INCOMPATIBLE: u8 = 3;
 
-const SUBJECT_NOT_FOUND: u64 = 40401;
 const SUBJECT_SOFT_DELETED: u64 = 40404;
 const VERSION_SOFT_DELETED: u64 = 40406;
 

@@ -24,6 +24,7 @@ use crate::support::error::CliError;
 use crate::support::password::password;
 use crate::support::settings::Settings;
 
+pub(crate) const SUBJECT_NOT_FOUND: u64 = 40401;
 /// Makes references name their context. Otherwise they would be fetched from the default one.
 const QUALIFIED: &str = "referenceFormat=qualified";
 /// The address of the registry of `corelog dev`.
@@ -266,7 +267,19 @@ impl RegistryClient {
     }
 
     pub(crate) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, RegistryError> {
-        self.call(Method::GET, path, None)
+        let response: Value = self.call(Method::GET, path, None)?;
+        // For a missing subject, a registry returns one of that name from another context. Its id
+        // and its definition are unrelated to the records of the default context.
+        let path = percent_encoding::percent_decode_str(path).decode_utf8_lossy();
+        if let Some(other) = response["subject"].as_str().filter(|it| it.starts_with(":."))
+            && let Some(requested) = path.strip_prefix("/subjects/")
+            && (!requested.starts_with(":.") || requested.starts_with(":.:"))
+            && !self.url.contains("/contexts/")
+        {
+            let message = format!("not found in the default context, but as {other:?}");
+            return Err(RegistryError::Rejected { code: SUBJECT_NOT_FOUND, message });
+        }
+        serde_json::from_value(response).map_err(|error| RegistryError::Response(error.to_string()))
     }
 
     pub(crate) fn delete<T: DeserializeOwned>(&self, path: &str) -> Result<T, RegistryError> {

@@ -159,11 +159,15 @@ impl State {
             .ok_or_else(|| error!(VERSION_NOT_FOUND, "Version {version} not found."))
     }
 
-    /// For a subject of the default context, the subjects with its name in the other contexts.
+    /// For a missing subject of the default context, the subjects with its name in other contexts.
     pub(crate) fn in_other_contexts(&self, subject: &str) -> Vec<String> {
         let (DEFAULT_CONTEXT, name) = subject::split(subject) else { return Vec::new() };
+        // Ids repeat across contexts, so a consumer could decode with this subject's schema.
+        if self.subjects.contains_key(subject) {
+            return Vec::new();
+        }
         let qualified = self.contexts.iter().map(|context| subject::qualify(context, name));
-        qualified.filter(|it| it != subject && self.subjects.contains_key(&**it)).collect()
+        qualified.filter(|it| self.subjects.contains_key(&**it)).collect()
     }
 
     /// The subjects that match `prefix`, sorted, including the soft-deleted ones.

@@ -3,6 +3,7 @@
 //! These functions parse schemas, which can take seconds. They run on the blocking pool and lock
 //! the state only for short reads. The writer detects a change of the state in between.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use client::acl::Operation;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use service_http::Permissions;
-use service_schemas::limits::MAX_REFERENCES;
+use service_schemas::limits::{MAX_REFERENCES, is_cancelled};
 use service_schemas::{CompatibilityLevel, Reference, Schema, SchemaType, check_compatibility};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -156,20 +157,30 @@ pub(crate) fn formatted(
     format: Format,
     permissions: &Permissions,
 ) -> Result<String> {
-    if format == Format::Serialized {
-        return parse_stored(store, stored)?.serialized().map_err(invalid_schema);
-    }
+    let text = match format {
+        Format::Serialized => parse_stored(store, stored)?.serialized(),
+        Format::Resolved => parse_readable_avro(store, stored, permissions)?.resolved(false),
+    };
+    text.map_err(invalid_schema)
+}
+
+/// Like [`parse_stored`], and requires `read` on all references.
+fn parse_readable_avro(
+    store: &Store,
+    stored: &SchemaVersion,
+    permissions: &Permissions,
+) -> Result<Schema> {
     // The same versions must be authorized and parsed, because an import can replace one.
     let dependencies =
         Dependencies::of(&store.state(), &stored.subject, &stored.definition.references)?;
     dependencies.authorize(permissions)?;
     let parsed =
         Schema::parse_stored(SchemaType::Avro, &stored.definition.text, &dependencies.references());
-    parsed.and_then(|it| it.resolved()).map_err(invalid_schema)
+    parsed.map_err(invalid_schema)
 }
 
 impl Submission {
-    /// `POST /subjects/{subject}`. A subject of the default context that lacks the schema is also
+    /// `POST /subjects/{subject}`. A subject of the default context that does not exist is
     /// searched in the other contexts, where the caller may read it.
     pub(crate) fn lookup(mut self, store: &Store, include_deleted: bool) -> Result<Value> {
         let failure = match self.lookup_in_subject(store, include_deleted) {
@@ -456,13 +467,16 @@ impl Submission {
         if let Some(identical) = versions.iter().find(|it| is_identical(&it.definition)) {
             return Ok(Some(Arc::clone(identical)));
         }
+        let inline = LazyCell::new(|| candidate.schema.resolved(true));
         for stored in versions {
             self.check_deadline()?;
-            let is_equivalent = |parsed: Schema| match may_be_inlined(&stored.definition) {
-                true => candidate.schema.resolves_like(&parsed) == Ok(true),
-                false => candidate.schema.is_equivalent(&parsed),
+            let is_equivalent = if may_be_inlined(&stored.definition) {
+                let parsed = parse_readable_avro(store, &stored, &self.permissions);
+                parsed.is_ok_and(|it| inline.is_ok() && it.resolved(true) == *inline)
+            } else {
+                parse_stored(store, &stored).is_ok_and(|it| candidate.schema.is_equivalent(&it))
             };
-            if parse_stored(store, &stored).is_ok_and(is_equivalent) {
+            if is_equivalent {
                 return Ok(Some(stored));
             }
         }
@@ -507,7 +521,7 @@ impl Submission {
     }
 
     fn check_deadline(&self) -> Result<()> {
-        if Instant::now() < self.deadline {
+        if Instant::now() < self.deadline && !is_cancelled() {
             return Ok(());
         }
         Err(error!(TIMEOUT, "Comparing the schema with the subject's versions timed out."))

@@ -41,6 +41,14 @@ pub(crate) fn parse_data(text: &str) -> Result<Json> {
 }
 
 impl Json {
+    /// Adds the number of values to `total`, which covers a schema and its references.
+    pub(crate) fn count_into(&self, total: &mut usize) -> Result<()> {
+        *total += 1;
+        at_most(*total, MAX_JSON_VALUES, "JSON values in a schema and its references")?;
+        let mut children = self.items().iter().chain(self.members().iter().map(|it| &it.1));
+        children.try_for_each(|it| it.count_into(total))
+    }
+
     pub(crate) fn get(&self, key: &str) -> Option<&Json> {
         self.members().iter().find(|(name, _)| name == key).map(|(_, value)| value)
     }

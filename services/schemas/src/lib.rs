@@ -191,29 +191,15 @@ impl Schema {
         self.schema_type() == other.schema_type() && self.text == other.text
     }
 
-    /// Whether both are Avro schemas that are equal once their references are written inline and
-    /// they are normalized. Generated classes hold only the inline form.
-    ///
-    /// # Errors
-    /// An inline form exceeds a limit.
-    pub fn resolves_like(&self, other: &Self) -> Result<bool> {
-        match (&self.parsed, &other.parsed) {
-            (Parsed::Avro(a), Parsed::Avro(b)) => {
-                Ok(a.print_resolved(true)? == b.print_resolved(true)?)
-            }
-            _ => Ok(false),
-        }
-    }
-
-    /// The text for `format=resolved`: Avro with its references written inline, and
-    /// [`Schema::text`] for the other types.
+    /// The text for `format=resolved`: Avro with its references written inline, as in a generated
+    /// class. The other types are printed as usual. `normalize` is as in [`Self::normalized_text`].
     ///
     /// # Errors
     /// The inline form exceeds a limit.
-    pub fn resolved(&self) -> Result<String> {
+    pub fn resolved(&self, normalize: bool) -> Result<String> {
         match &self.parsed {
-            Parsed::Avro(schema) => schema.print_resolved(false),
-            Parsed::Protobuf(_) | Parsed::Json(_) => Ok(self.text.clone()),
+            Parsed::Avro(schema) => schema.print_resolved(normalize),
+            Parsed::Protobuf(_) | Parsed::Json(_) => self.parsed.print(normalize),
         }
     }
 

@@ -17,7 +17,7 @@ pub const MAX_PAYLOAD_BYTES: usize = 8 << 20;
 pub const MAX_DECODED_BYTES: usize = 64 << 20;
 /// Estimated bytes in the descriptors of a Protobuf schema; about 60,000 declarations.
 pub const MAX_DESCRIPTOR_BYTES: usize = 64 << 20;
-/// Values in one JSON document, including nested ones.
+/// JSON values in one record, or in a schema and its references together, including nested ones.
 pub const MAX_JSON_VALUES: usize = 500_000;
 /// Steps in converting one record. For Protobuf, this allows about 80,000 nested messages.
 pub const MAX_RECORD_STEPS: usize = 4 * MAX_STEPS;
@@ -55,6 +55,11 @@ pub fn cancellable<T>(waiter: Weak<()>, work: impl FnOnce() -> T) -> T {
     result
 }
 
+/// Whether this thread runs [`cancellable`] work whose waiter has been dropped.
+pub fn is_cancelled() -> bool {
+    WAITER.with_borrow(|waiter| waiter.as_ref().is_some_and(|it| it.strong_count() == 0))
+}
+
 pub(crate) fn at_most(count: usize, limit: usize, what: &'static str) -> Result<()> {
     if count > limit { Err(Error::LimitExceeded { what, limit }) } else { Ok(()) }
 }
@@ -90,9 +95,7 @@ impl WorkBudget {
 
     pub(crate) fn spend(&self, steps: usize) -> Result<()> {
         let before = self.steps.replace(self.steps.get().saturating_add(steps));
-        if before / CANCELLATION_STEPS != self.steps.get() / CANCELLATION_STEPS
-            && WAITER.with_borrow(|waiter| waiter.as_ref().is_some_and(|it| it.strong_count() == 0))
-        {
+        if before / CANCELLATION_STEPS != self.steps.get() / CANCELLATION_STEPS && is_cancelled() {
             return Err(Error::Cancelled);
         }
         at_most(self.steps.get(), self.limit, "processing steps")

@@ -53,7 +53,10 @@ impl ProtobufSchema {
         };
         let referenced = Vec::from_iter(references.iter().map(|it| it.name.to_owned()));
         let all = [builtin::paths(), referenced.clone()].concat();
-        [referenced, builtin::paths(), all].iter().find_map(|it| load(it).ok()).ok_or(undefined)
+        let mut results = [referenced, builtin::paths(), all].into_iter().map(|it| load(&it));
+        let last = results
+            .find(|it| matches!(it, Ok(_) | Err(Error::LimitExceeded { .. } | Error::Cancelled)));
+        last.unwrap_or(Err(undefined))
     }
 
     /// `implicit` has the paths of the files to load although they may not be imported.

@@ -52,13 +52,17 @@ fn an_unqualified_subject_is_found_in_another_context_with_its_own_references() 
     registry.register(":.old:order", &avro(&["right"]));
     registry.register(":.old:t-value", &orders());
     assert_eq!(registry.get("/subjects/t-value/versions/latest")["subject"], ":.old:t-value");
-    assert_eq!(registry.ok("POST /subjects/order", &avro(&["right"]))["subject"], ":.old:order");
+    assert_eq!(registry.ok("POST /subjects/t-value", &orders())["subject"], ":.old:t-value");
+    assert_eq!(registry.code("POST /subjects/order", &avro(&["right"])), 40403);
     assert_eq!(registry.get("/subjects/order/versions/1")["subject"], "order");
     assert_eq!(registry.code("GET /subjects/:.new:order/versions/1", NONE), 40401);
     assert_eq!(registry.code("DELETE /subjects/t-value", NONE), 40401);
 
     let (url, record) = (format!("--registry=127.0.0.1:{}", registry.port), "[{\"right\":7}]\n");
-    corelog(&fixture.plan, &["produce", "t", "--schema", &url], record);
+    let refused =
+        crate::cli::command(&fixture.plan, &["produce", "t", "--schema", &url]).output().unwrap();
+    assert!(!refused.status.success(), "{refused:?}");
+    corelog(&fixture.plan, &["produce", "t", "--schema=:.old:t-value:1", &url], record);
     assert_eq!(corelog(&fixture.plan, &["consume", "t", "--exit", &url], ""), record);
     fixture.finish();
 }

@@ -115,7 +115,7 @@ fn callers_are_authenticated_authorized_and_audited() {
     admin.register(":.hidden:orders-value", &avro(&["hidden"]));
     admin.register(":.hidden:orders-old", &avro(&["hidden"]));
     assert_eq!(alice.code("GET /subjects/orders-old/versions/1", NONE), 40401);
-    assert_eq!(alice.code("POST /subjects/orders-value", &avro(&["hidden"])), 40403);
+    assert_eq!(alice.code("POST /subjects/orders-old", &avro(&["hidden"])), 40401);
     assert_eq!(alice.get("/subjects"), json!(["orders-value"]));
     assert_eq!(alice.get("/contexts"), json!(["."]));
     assert_eq!(alice.get("/schemas").as_array().unwrap().len(), 1);
@@ -197,11 +197,14 @@ fn references_reveal_nothing_of_a_forbidden_subject() {
     let check = "POST /compatibility/subjects/shared/versions?verbose=true";
     let has_details = || registry.ok(check, &incompatible).to_string().contains("confidential");
     assert!(has_details());
+    let inline = json!({ "schema": registry.get("/schemas/ids/2?format=resolved")["schema"] });
+    assert_eq!(registry.code("POST /subjects/shared", &inline), 200);
 
     allow(&fixture, "alice", &["read"], &["--topic", "/subjects/hidden"]);
     eventually("the new ACL", || registry.code("GET /schemas/ids/1", NONE) == 40301);
     assert_eq!(registry.code("POST /subjects/own/versions", &referring("shared")), 40301);
     assert!(!has_details());
+    assert_eq!(registry.code("POST /subjects/shared", &inline), 40403);
     assert_eq!(registry.code("GET /schemas/ids/2?format=resolved", NONE), 40301);
     fixture.finish();
 }

@@ -297,7 +297,7 @@ impl Request {
         }
         if self.parameter("referenceFormat") == Some("qualified") {
             references = schema.definition.references.clone();
-            for reference in &mut references {
+            for reference in references.iter_mut().filter(|it| !it.subject.starts_with(":.")) {
                 reference.subject =
                     subject::qualify(subject::split(&schema.subject).0, &reference.subject);
             }

@@ -18,6 +18,7 @@ impl AvroSchema {
             nodes: Vec::new(),
             names: BTreeMap::new(),
             first_own: 0,
+            values: 0,
             budget: WorkBudget::new(),
         };
         let referenced =
@@ -32,6 +33,8 @@ struct Parser {
     names: BTreeMap<String, NodeId>,
     /// The first node of the current document.
     first_own: NodeId,
+    /// The JSON values in all documents so far.
+    values: usize,
     budget: WorkBudget,
 }
 
@@ -39,6 +42,7 @@ impl Parser {
     fn document(&mut self, text: &str) -> Result<NodeId> {
         self.first_own = self.nodes.len();
         let mut json = json::parse(text, true)?;
+        json.count_into(&mut self.values)?;
         json.reformat_fractions(|text| java_double(text.parse().unwrap_or(f64::NAN)));
         let root = self.node(&json, "")?;
         self.link(root)

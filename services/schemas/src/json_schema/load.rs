@@ -71,8 +71,10 @@ impl JsonSchema {
     }
 
     fn load(text: &str, references: &[Reference<'_>], is_lenient: bool) -> Result<Self> {
-        let parse = |text: &str| -> Result<Json> {
+        let mut values = 0;
+        let mut parse = |text: &str| -> Result<Json> {
             let mut document = json::parse(text, false)?;
+            document.count_into(&mut values)?;
             document.reformat_fractions(java_decimal);
             Ok(document)
         };
