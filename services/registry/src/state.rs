@@ -162,7 +162,8 @@ impl State {
     /// For a missing subject of the default context, the subjects with its name in other contexts.
     pub(crate) fn in_other_contexts(&self, subject: &str) -> Vec<String> {
         let (DEFAULT_CONTEXT, name) = subject::split(subject) else { return Vec::new() };
-        // Ids repeat across contexts, so a consumer could decode with this subject's schema.
+        // Each context numbers its schemas from 1. If a producer got an id of another context,
+        // consumers would look it up in this subject first, and could find another schema.
         if self.subjects.contains_key(subject) {
             return Vec::new();
         }

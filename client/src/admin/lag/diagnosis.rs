@@ -160,7 +160,7 @@ impl Progress<'_> {
     fn has_backlog_in_client(&self) -> bool {
         self.all_connections(|before, now| {
             // A client that does not prefetch commits within a response before it fetches again.
-            // A commit of the whole response is no evidence: the next fetch may be on its way.
+            // If it has committed all fetched records, it may instead be waiting for the network.
             let (from, to) = (self.fetch_offset(before), self.fetch_offset(now));
             let committed = self.before.and_then(|it| it.committed);
             let is_next_fetch = now.fetches.saturating_sub(before.fetches) == 1;

@@ -116,7 +116,7 @@ impl Request {
         self.parameter(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
-    /// The parameter `format`. Fails with 400.
+    /// Parses the query parameter `format`. An unknown value fails with HTTP status 400.
     pub(super) fn schema_format(&self) -> Result<Option<Format>> {
         match self.parameter("format").unwrap_or_default().trim() {
             "" | "default" => Ok(None),

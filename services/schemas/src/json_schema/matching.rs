@@ -52,7 +52,7 @@ pub(super) fn unmatched_members(
 
 /// Members are identified by their position.
 struct Matching<'a> {
-    /// The writer's member for each member of the reader.
+    /// For each alternative of the reader's schema, the writer's alternative paired with it.
     partners: Vec<Option<usize>>,
     accepts: &'a mut dyn FnMut(usize, usize) -> Result<bool>,
     budget: &'a WorkBudget,
