@@ -1,14 +1,18 @@
 //! The schema registry, through HTTP: inside brokers, and as its own process.
 
 mod commands;
+mod contracts;
 mod failover;
 mod http;
+mod import;
 mod isolation;
 mod limits;
 mod lookups;
+mod parameters;
 mod recorded;
 mod rules;
 mod security;
+mod settings;
 mod validation;
 
 use std::time::Duration;
@@ -20,6 +24,7 @@ use self::http::Registry;
 use crate::cli;
 use crate::fixture::Fixture;
 
+const NONE: &Value = &Value::Null;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts `corelog dev` with its default registry and returns a client for it.
@@ -34,6 +39,19 @@ fn avro(fields: &[&str]) -> Value {
     let fields: Vec<_> =
         fields.iter().map(|it| json!({ "name": it, "type": "int", "default": 0 })).collect();
     json!({ "schema": json!({ "type": "record", "name": "Order", "fields": fields }).to_string() })
+}
+
+/// `body` with the fields of `more`.
+fn with(mut body: Value, more: &Value) -> Value {
+    body.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+    body
+}
+
+/// The record of version 1 of `subject`, for [`seed_topic`].
+fn schema_record(subject: &str, id: i32, body: &Value) -> Value {
+    let key = json!({ "keytype": "SCHEMA", "subject": subject, "version": 1, "magic": 1 });
+    let value = with(json!({ "subject": subject, "version": 1, "id": id }), body);
+    json!({ "key": key.to_string(), "value": value.to_string() })
 }
 
 fn json_lines(text: &str) -> Vec<Value> {

@@ -124,6 +124,17 @@ class Writers(Workload):
             found = None
         if found != schema_id:
             self.report.anomaly("schema is not found", f"{name} has id {found} at node {reader}")
+        self.attach_contract(name, writer, reader)
+
+    def attach_contract(self, name, *nodes):
+        """Sends one change of the metadata to several nodes, which must add only one version."""
+        body = {"metadata": {"properties": {"owner": name}}, "version": -1}
+        for node_id in nodes:
+            added = call_registry(node_id, f"/subjects/{name}/versions", body)
+            if added["metadata"]["properties"] != {"owner": name, "confluent:version": "2"}:
+                self.report.anomaly("contract is wrong", added)
+            if self.schemas.setdefault(added["id"], name) != name:
+                self.report.anomaly("schema id is used twice", (name, self.schemas[added["id"]]))
 
     def delete_and_restore(self):
         """Fills and deletes a topic, reuses its name, and restores it under another name."""

@@ -192,7 +192,9 @@ fn check_records(
     }
     let mut checks = [None, None];
     for (check, (part, subject)) in checks.iter_mut().zip(rules) {
-        let versions = subjects.get(subject.as_str()).map(|versions| &**versions);
+        let subject =
+            subjects.get(subject.as_str()).and_then(|it| it.alias.as_ref()).unwrap_or(subject);
+        let versions = subjects.get(subject.as_str()).map(|it| &it.versions);
         *check = Some(PartCheck { part: *part, subject, versions, last_valid: None, all: None });
     }
     let mut errors = Vec::new();

@@ -11,11 +11,18 @@ use protocol::{ErrorCode, TopicId};
 use runtime::sync::Notify;
 use runtime::{Map, Nanos};
 
-/// The id and GUID of each version of a subject that is not deleted.
-pub(crate) type Versions = BTreeMap<i32, [SchemaId; 2]>;
+/// The id and both GUIDs of each version of a subject that is not deleted.
+pub(crate) type Versions = BTreeMap<i32, [SchemaId; 3]>;
 
-/// The subjects whose names end in `-key` or `-value`. All shards share one immutable copy.
-pub(crate) type Subjects = Arc<BTreeMap<Arc<str>, Arc<Versions>>>;
+#[derive(Clone, Default)]
+pub(crate) struct Subject {
+    pub(crate) versions: Versions,
+    /// The subject whose versions the registry returns instead of these.
+    pub(crate) alias: Option<String>,
+}
+
+/// The subjects by name. All shards share one immutable copy.
+pub(crate) type Subjects = Arc<BTreeMap<Arc<str>, Arc<Subject>>>;
 
 /// The validated parts of a topic's records, each with its subject.
 pub(crate) type TopicRules = Vec<(RecordPart, String)>;

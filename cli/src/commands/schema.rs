@@ -1,5 +1,6 @@
 //! `corelog schema`: manages the subjects of a Confluent-compatible schema registry.
 
+mod import;
 mod source;
 
 use std::io::Write;
@@ -169,6 +170,8 @@ Examples:
         #[command(flatten)]
         common: CommonArgs,
     },
+    /// Copy another registry with its ids, versions, references and settings.
+    Import(Box<import::ImportArgs>),
     /// Delete a subject or one of its versions.
     #[command(after_help = "\
 After the default soft deletion, consumers can still look the schema up by its id. After --permanent
@@ -239,6 +242,7 @@ pub(crate) fn run(args: SchemaArgs, out: &mut dyn Write) -> Result<ExitCode, Cli
             let schema = client.parse(&client.version(&subject, Version::Latest)?.definition)?;
             print_line(out, &schema.sample(message.as_deref()).map_err(RegistryError::from)?)?;
         }
+        SchemaCommand::Import(args) => return import::run(*args, out),
         SchemaCommand::Delete { subject, number, permanent, common } => {
             Run::new(common, out)?.delete(&subject, number, permanent)?;
         }

@@ -18,7 +18,7 @@ use service_schemas::Schema;
 
 use crate::support::error::CliError;
 use crate::support::registry::{pem_files, read_trust};
-use crate::support::registry_client::{RegistryClient, RegistryError};
+use crate::support::registry_client::{Definition, RegistryClient, RegistryError};
 use crate::support::serve::{socket_addr, usage};
 use crate::support::services::{HttpListener, LocalBroker, Service};
 
@@ -227,7 +227,7 @@ impl SchemaRegistry for RegistryClient {
             RegistryRequest::Put(path, body) => client.put(&path, &body),
             RegistryRequest::Delete(path) => client.delete(&path),
             RegistryRequest::Post(path, body) => {
-                let definition = serde_json::from_value(body);
+                let definition = serde_json::from_value::<Definition>(body);
                 client.post(&path, &definition.map_err(|error| ApiError::new(400, error))?)
             }
         };
@@ -249,7 +249,7 @@ fn api_error(error: RegistryError) -> ApiError {
         RegistryError::Rejected { code, message } => {
             ApiError::new(code.try_into().unwrap_or(502), message)
         }
-        RegistryError::Unreachable { url, error } => {
+        RegistryError::Unreachable { url, error, .. } => {
             ApiError::new(503, format_args!("cannot reach the schema registry at {url}: {error}"))
         }
         RegistryError::Response(_) => ApiError::new(502, error),

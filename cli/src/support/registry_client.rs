@@ -10,6 +10,7 @@ use std::time::Duration;
 use clap::Args;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use protocol::schema_id::SchemaId;
+pub(crate) use schema_records::SchemaReference as Reference;
 use security::base64;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -81,8 +82,8 @@ impl RegistryClientArgs {
 /// Why a request to the registry failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RegistryError {
-    #[error("cannot reach the schema registry at {url}: {error}; check --registry")]
-    Unreachable { url: String, error: Box<ureq::Error> },
+    #[error("cannot reach the schema registry at {url}: {error}; check {flag}")]
+    Unreachable { url: String, flag: &'static str, error: Box<ureq::Error> },
     /// `code` is the `error_code` of the response, or else its HTTP status.
     #[error("{message} (schema registry error {code})")]
     Rejected { code: u64, message: String },
@@ -133,14 +134,6 @@ pub(crate) fn split_version(text: &str) -> (&str, Version) {
     split.unwrap_or((text, Version::Latest))
 }
 
-/// A schema's reference to a version of another subject.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Reference {
-    pub(crate) name: String,
-    pub(crate) subject: String,
-    pub(crate) version: i32,
-}
-
 /// A schema as requests and responses carry it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -189,6 +182,8 @@ pub(crate) fn http_agent(uri: &Uri, ca: Option<&Path>) -> Result<ureq::Agent, Cl
 pub(crate) struct RegistryClient {
     agent: ureq::Agent,
     url: String,
+    /// The flag that gave the URL, for error messages.
+    flag: &'static str,
     authorization: Option<client::Secret>,
     /// Whether the registry uses HTTPS or runs on this machine.
     is_confidential: bool,
@@ -220,8 +215,14 @@ impl RegistryClient {
 
     /// Like [`Self::new`].
     pub(crate) fn with_settings(settings: &Settings) -> Result<Self, CliError> {
+        Self::with_flag(settings, "--registry")
+    }
+
+    /// Like [`Self::with_settings`], for a registry that another flag selects.
+    pub(crate) fn with_flag(settings: &Settings, flag: &'static str) -> Result<Self, CliError> {
         let ca = settings.registry_ca.as_deref().or(settings.ca.as_deref());
-        let client = Self::at(settings.registry.as_deref().unwrap_or(DEFAULT_URL), ca)?;
+        let client =
+            Self::anonymous(settings.registry.as_deref().unwrap_or(DEFAULT_URL), ca, flag)?;
         // The cluster's password must not cross a network unencrypted.
         let cluster_user = settings.user.as_ref().zip(settings.user_password_file.as_ref());
         let cluster_user = cluster_user.filter(|_| client.is_confidential);
@@ -240,19 +241,24 @@ impl RegistryClient {
 
     /// A client without credentials. The default for `ca` is the system's trust store.
     pub(crate) fn at(url: &str, ca: Option<&Path>) -> Result<Self, CliError> {
+        Self::anonymous(url, ca, "--registry")
+    }
+
+    fn anonymous(url: &str, ca: Option<&Path>, flag: &'static str) -> Result<Self, CliError> {
         let url = url.trim_end_matches('/');
         let url = if url.contains("://") { url.to_owned() } else { format!("http://{url}") };
         let uri = url.parse::<Uri>().ok().filter(|uri| {
             matches!(uri.scheme_str(), Some("http" | "https")) && !url.contains(['@', '?', '#'])
         });
         let uri = uri.ok_or_else(|| {
-            let usage = "--registry must be http://HOST:PORT or https://HOST:PORT; pass \
-                         credentials with --registry-user";
-            CliError::Usage(usage.to_owned())
+            CliError::Usage(format!(
+                "{flag} must be http://HOST:PORT or https://HOST:PORT; pass credentials with \
+                 {flag}-user"
+            ))
         })?;
         let is_confidential =
             uri.scheme_str() == Some("https") || uri.host().is_some_and(is_loopback);
-        Ok(Self { agent: http_agent(&uri, ca)?, url, authorization: None, is_confidential })
+        Ok(Self { agent: http_agent(&uri, ca)?, url, flag, authorization: None, is_confidential })
     }
 
     /// A client that authenticates as `user`, unless the password would cross a network
@@ -264,6 +270,10 @@ impl RegistryClient {
         let user = user.filter(|_| self.is_confidential);
         let authorization = user.map(|it| client::Secret::new(basic(&it.user, &it.password)));
         Self { authorization, ..self.clone() }
+    }
+
+    pub(crate) fn url(&self) -> &str {
+        &self.url
     }
 
     pub(crate) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, RegistryError> {
@@ -293,7 +303,7 @@ impl RegistryClient {
     pub(crate) fn post<T: DeserializeOwned>(
         &self,
         path: &str,
-        schema: &Definition,
+        schema: &impl Serialize,
     ) -> Result<T, RegistryError> {
         self.call(Method::POST, path, Some(serde_json::json!(schema).to_string()))
     }
@@ -304,8 +314,11 @@ impl RegistryClient {
         path: &str,
         body: Option<String>,
     ) -> Result<T, RegistryError> {
-        let failed =
-            |error| RegistryError::Unreachable { url: self.url.clone(), error: Box::new(error) };
+        let failed = |error| RegistryError::Unreachable {
+            url: self.url.clone(),
+            flag: self.flag,
+            error: Box::new(error),
+        };
         let mut request = Request::builder().method(method).uri(format!("{}{path}", self.url));
         request = request.header("Accept", MEDIA_TYPE);
         if let Some(authorization) = &self.authorization {
@@ -329,7 +342,7 @@ impl RegistryClient {
         let error: Value = serde_json::from_slice(&body).unwrap_or_default();
         let mut message = error["message"].as_str().map_or(status.to_string(), str::to_owned);
         if status == 401 && self.authorization.is_none() {
-            message += " Pass --registry-user or --registry-token-file.";
+            message = format!("{message} Pass {0}-user or {0}-token-file.", self.flag);
         }
         let code = error["error_code"].as_u64().unwrap_or(status.as_u16().into());
         Err(RegistryError::Rejected { code, message })

@@ -7,8 +7,8 @@ mod write;
 use std::sync::Arc;
 
 use axum::extract::{Extension, State};
-use axum::http::HeaderValue;
 use axum::http::header::CONTENT_TYPE;
+use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 use service_http::{ApiError, Caller};
@@ -16,7 +16,7 @@ use service_http::{ApiError, Caller};
 use self::read::{Form, SchemaKey};
 use self::request::{Request, path_segments};
 use crate::Registry;
-use crate::error::Result;
+use crate::error::{Result, unsupported};
 
 const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 
@@ -25,7 +25,10 @@ pub(crate) async fn handle(
     Extension(caller): Extension<Caller>,
     request: axum::extract::Request,
 ) -> Response {
-    let mut response = route(registry, &caller, request).await.into_response();
+    let mut response = match route(registry, &caller, request).await {
+        Ok(body) if body.is_empty() => return StatusCode::NO_CONTENT.into_response(),
+        result => result.into_response(),
+    };
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
     response
 }
@@ -51,6 +54,9 @@ async fn route(
     let response = match (method, path) {
         ("GET", ["v1", "metadata", "id"]) => request.cluster_id().await?,
         ("GET", ["contexts"]) => request.list_contexts().await?,
+        ("DELETE", ["contexts", context]) => {
+            return request.delete_context(context).await.map(|_| String::new());
+        }
         ("GET", ["schemas"]) => return request.list_schemas().await,
         ("GET", ["schemas", "ids", id]) => {
             return request.get_schema(SchemaKey::id(id)?, Form::Object).await;
@@ -108,14 +114,7 @@ async fn route(
                 _ => return Err(method_not_allowed()),
             }
         }
-        (
-            _,
-            [] | ["contexts" | "schemas" | "subjects"] | ["subjects", _] | ["schemas", "ids", _],
-        )
-        | (_, ["subjects", _, "versions"] | ["subjects", _, "versions", _]) => {
-            return Err(method_not_allowed());
-        }
-        _ => return Err(not_found()),
+        _ => return Err(no_route(path)),
     };
     Ok(response.to_string())
 }
@@ -128,10 +127,27 @@ fn constant(method: &str, path: &[&str]) -> Option<Value> {
         ("GET", ["v1", "metadata", "version"]) => {
             json!({ "version": env!("CARGO_PKG_VERSION"), "commitId": "corelog" })
         }
+        ("GET", ["v1", "metadata", "deployment"]) => json!({ "attributes": [] }),
         // Serializers request the associations of a topic before they derive the subject name.
-        ("GET", ["associations", "resources", ..]) => json!([]),
+        ("GET", ["associations", "resources" | "subjects", ..]) => json!([]),
         _ => return None,
     })
+}
+
+fn no_route(path: &[&str]) -> ApiError {
+    match path {
+        []
+        | ["contexts" | "schemas" | "subjects"]
+        | ["subjects", _]
+        | ["schemas", "ids", _]
+        | ["subjects", _, "versions"]
+        | ["subjects", _, "versions", _] => method_not_allowed(),
+        ["subjects", _, "versions", _, "tags"] => {
+            unsupported("Editing the tags in the text of a schema")
+        }
+        [first, ..] if first.starts_with("associations") => unsupported("The association API"),
+        _ => not_found(),
+    }
 }
 
 fn not_found() -> ApiError {

@@ -1,28 +1,17 @@
-//! Deletions and changes of configs and modes. Each function validates a request against the state
-//! and returns the records that carry it out.
+//! New versions, deletions and changes of modes. Each function validates a request against the
+//! state and returns the records that carry it out.
 
+use std::sync::Arc;
+
+use schema_records::{Contract, Definition};
 use serde_json::{Value, json};
 use service_http::ApiError;
-use service_schemas::CompatibilityLevel;
 
-use crate::error::{INVALID_CONFIG, Result, error, subject_not_found};
+use crate::error::{Result, error, subject_not_found};
 use crate::record::{Config, Mode, Record, SchemaVersion};
+use crate::response::{Field, schema_json};
 use crate::state::{State, Stored, VersionSelector};
-use crate::subject::context_scope;
-
-/// Settings of Confluent that have no effect here, and are rejected for that reason.
-const UNSUPPORTED_CONFIGS: [&str; 10] = [
-    "alias",
-    "aliasForDeks",
-    "compatibilityGroup",
-    "compatibilityPolicy",
-    "defaultMetadata",
-    "defaultRuleSet",
-    "overrideMetadata",
-    "overrideRuleSet",
-    "validateFields",
-    "validateRules",
-];
+use crate::subject::{self, DEFAULT_CONTEXT, context_scope};
 
 /// A validated change. Without records, the state already satisfies the request.
 pub(crate) struct Change {
@@ -38,12 +27,85 @@ pub(crate) fn require_writable(state: &State, scope: &str) -> Result<Mode> {
     }
 }
 
+/// The number of the next version of `subject`.
+pub(crate) fn next_version(state: &State, subject: &str) -> Result<i32> {
+    let latest = state.versions(subject, true).next_back().map_or(0, |it| it.version);
+    latest.checked_add(1).ok_or_else(|| error!(NOT_PERMITTED, "The largest version is in use."))
+}
+
+/// Adds a valid, new `definition`. Only an import has an `id`, and may choose any `version`.
+pub(crate) fn add_version(
+    state: &State,
+    subject: &str,
+    definition: Arc<Definition>,
+    id: Option<i32>,
+    version: Option<i32>,
+) -> Result<Change> {
+    let version = match (version, id) {
+        (Some(version), Some(_)) => version,
+        _ => match next_version(state, subject)? {
+            next if version.is_none_or(|it| it == next) => next,
+            next => return Err(error!(INVALID_SCHEMA, "The next version is {next}.")),
+        },
+    };
+    let (context, guids) = (subject::split(subject).0, definition.guids());
+    // Otherwise a consumer that resolves the GUID could get the rules of another subject.
+    let contract = |it: &Definition| it.contract().ok().map(Contract::without_empty_parts);
+    if state
+        .with_guid(guids[0])
+        .next()
+        .is_some_and(|it| contract(&it.definition) != contract(&definition))
+    {
+        return Err(error!(
+            NOT_PERMITTED,
+            "A schema with another contract has the same GUID. Add a metadata property."
+        ));
+    }
+    let is_same =
+        |it: &&Stored| subject::split(&it.subject).0 == context && it.definition == definition;
+    // Records may carry ids that their producers found under this name in another context.
+    let others = state.with_same_name(subject);
+    let is_unambiguous = |id: &i32| {
+        others
+            .iter()
+            .filter_map(|it| state.latest_with_id(it, *id))
+            .all(|it| it.definition == definition)
+    };
+    let shared = state.with_guid(guids[0]).filter(is_same).map(|it| it.id);
+    let unused = (state.max_id(context)..i32::MAX).map(|it| it + 1);
+    let id = id.or_else(|| shared.chain(unused).find(is_unambiguous));
+    let id = id.ok_or_else(|| error!(NOT_PERMITTED, "The largest id is in use."))?;
+    if !state.with_id(context, id).all(|it| is_same(&it)) {
+        return Err(error!(NOT_PERMITTED, "The id {id} belongs to another schema."));
+    }
+    if state.versions(subject, true).any(|it| it.version == version && it.id != id) {
+        return Err(error!(NOT_PERMITTED, "Version {version} belongs to another schema."));
+    }
+
+    let mut records = Vec::new();
+    if !state.contexts().contains(context) {
+        records.push(Record::Context { context: context.to_owned(), exists: true });
+    }
+    // The new version replaces soft-deleted versions of the same schema, unless a schema that
+    // is still readable by its id depends on them.
+    let replaced = state.versions(subject, true).filter(|it| it.deleted && it.id == id);
+    let replaced = replaced.filter(|it| it.version < version && !state.is_referenced(it));
+    records.extend(replaced.map(|it| it.tombstone()));
+    let subject = subject.into();
+    let schema =
+        SchemaVersion { subject, version, id, guids, definition, deleted: false, timestamp_ms: 0 };
+    let response = schema_json(&schema, &[Field::Id, Field::Version]);
+    records.push(Record::Schema(schema));
+    Ok(Change { records, response })
+}
+
 pub(crate) fn delete_version(
     state: &State,
     subject: &str,
     selector: VersionSelector,
     permanent: bool,
 ) -> Result<Change> {
+    reject_alias(state, subject)?;
     let schema =
         state.version(subject, selector, permanent || selector != VersionSelector::Latest)?;
     let version = schema.version;
@@ -72,6 +134,7 @@ pub(crate) fn delete_version(
 }
 
 pub(crate) fn delete_subject(state: &State, subject: &str, permanent: bool) -> Result<Change> {
+    reject_alias(state, subject)?;
     let latest = state.version(subject, VersionSelector::Latest, true)?.version;
     require_writable(state, subject)?;
     let is_live = state.versions(subject, false).next().is_some();
@@ -123,61 +186,43 @@ fn still_referenced(schema: &SchemaVersion, referrer: &SchemaVersion) -> ApiErro
     error!(STILL_REFERENCED, "Version {version} of '{subject}' is referenced by schema {id}.")
 }
 
-/// Merges `request`, the body of `PUT /config`, into the config of `scope`.
-pub(crate) fn set_config(state: &State, scope: &str, request: &Config) -> Result<Change> {
-    let field = |name: &str| request.get(name).filter(|it| !it.is_null());
-    let is_set = |name: &&str| field(name).is_some_and(|it| *it != false && *it != "");
-    if let Some(name) = UNSUPPORTED_CONFIGS.into_iter().find(is_set) {
-        return Err(error!(INVALID_CONFIG, "The setting {name} is not supported."));
+/// Confluent's registry deletes the target of an alias, although its name is not in the request.
+fn reject_alias(state: &State, subject: &str) -> Result<()> {
+    if state.alias_target(subject).is_none() {
+        return Ok(());
     }
-    let mut config = state.configs.get(scope).cloned().unwrap_or_default();
-    let mut response = Config::new();
-    if let Some(level) = field("compatibility") {
-        let level = level.as_str().unwrap_or_default().parse::<CompatibilityLevel>();
-        let level = json!(level.map_err(|error| ApiError::new(INVALID_CONFIG, error))?.as_str());
-        config.insert("compatibilityLevel".to_owned(), level.clone());
-        response.insert("compatibility".to_owned(), level);
-    }
-    if let Some(normalize) = field("normalize") {
-        if !normalize.is_boolean() {
-            return Err(error!(INVALID_CONFIG, "The setting normalize must be true or false."));
-        }
-        config.insert("normalize".to_owned(), normalize.clone());
-        response.insert("normalize".to_owned(), normalize.clone());
-    }
-    if response.is_empty() {
+    Err(error!(
+        NOT_PERMITTED,
+        "Subject '{subject}' is an alias. Delete its config to remove the alias, or delete its \
+         target by name."
+    ))
+}
+
+/// Removes an empty context from the list. Its settings stay, and its ids are not assigned again.
+pub(crate) fn delete_context(state: &State, scope: &str) -> Result<Change> {
+    let context = subject::split(scope).0;
+    if state.in_scope(scope).next().is_some() {
         return Err(error!(
-            INVALID_CONFIG,
-            "The request sets neither compatibility nor normalize."
+            CONTEXT_NOT_EMPTY,
+            "Context '{context}' has subjects; delete them permanently first."
         ));
     }
-    require_writable(state, scope)?;
-    let is_changed = state.configs.get(scope) != Some(&config);
-    let record =
-        is_changed.then(|| Record::Config { scope: scope.to_owned(), config: Some(config) });
-    Ok(Change { records: record.into_iter().collect(), response: response.into() })
+    let exists = context != DEFAULT_CONTEXT && state.contexts().contains(context);
+    let record = exists.then(|| Record::Context { context: context.to_owned(), exists: false });
+    Ok(Change { records: record.into_iter().collect(), response: Value::Null })
 }
 
-pub(crate) fn delete_config(state: &State, scope: &str) -> Result<Change> {
-    let exists = state.configs.contains_key(scope);
-    if !exists && !scope.is_empty() {
-        return Err(subject_not_found(scope));
-    }
-    require_writable(state, scope)?;
-    let record = exists.then(|| Record::Config { scope: scope.to_owned(), config: None });
-    Ok(Change {
-        records: record.into_iter().collect(),
-        response: state.effective_config(scope).into(),
-    })
-}
-
-/// Sets the mode of `scope` to the one in `request`, the body of `PUT /mode`.
+/// Sets the mode of `scope` to the one in `request`, the body of `PUT /mode`. `null` removes it.
 pub(crate) fn set_mode(
     state: &State,
     scope: &str,
     request: &Config,
     force: bool,
 ) -> Result<Change> {
+    if request.get("mode").is_some_and(Value::is_null) {
+        let records = delete_mode(state, scope, false).map(|it| it.records).unwrap_or_default();
+        return Ok(Change { records, response: json!({ "mode": null }) });
+    }
     let name = request.get("mode").and_then(Value::as_str).unwrap_or_default().to_ascii_uppercase();
     let Ok(mode) = serde_json::from_value::<Mode>(json!(name)) else {
         return Err(error!(

@@ -22,6 +22,8 @@ pub(crate) const NOT_PERMITTED: u32 = 42205;
 pub(crate) const STILL_REFERENCED: u32 = 42206;
 pub(crate) const INVALID_SUBJECT: u32 = 42208;
 pub(crate) const TOO_LARGE: u32 = 42209;
+pub(crate) const INVALID_RULE_SET: u32 = 42210;
+pub(crate) const CONTEXT_NOT_EMPTY: u32 = 42211;
 pub(crate) const STORE_ERROR: u32 = 50001;
 pub(crate) const TIMEOUT: u32 = 50002;
 
@@ -43,4 +45,13 @@ pub(crate) fn schema_not_found() -> ApiError {
 
 pub(crate) fn invalid_schema(cause: impl std::fmt::Display) -> ApiError {
     ApiError::new(INVALID_SCHEMA, cause)
+}
+
+pub(crate) fn invalid_rule(cause: impl std::fmt::Display) -> ApiError {
+    error!(INVALID_RULE_SET, "Invalid rule set: {cause}.")
+}
+
+/// The error for a part of Confluent's API that Corelog does not have.
+pub(crate) fn unsupported(what: impl std::fmt::Display) -> ApiError {
+    ApiError::new(400, format_args!("{what} is not supported."))
 }

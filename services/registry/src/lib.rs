@@ -5,14 +5,18 @@
 //!
 //! ```text
 //! api          routes, parameters, authorization
-//! submission   registration, lookup, compatibility       changes   deletions, configs, modes
+//! submission   registration, lookup, compatibility       changes   new versions, deletions, modes
+//! contract     inherits and matches metadata and rules   config    settings
 //! store        reads `_schemas` into `state`             writer    conditional appends
 //! ```
 
 mod api;
 mod changes;
+mod config;
+mod contract;
 mod error;
 mod record;
+mod references;
 mod response;
 mod state;
 mod store;
@@ -35,6 +39,7 @@ use crate::changes::Change;
 use crate::error::{Result, error};
 use crate::record::Record;
 use crate::store::Store;
+pub use crate::writer::MAX_RECORD_BYTES;
 use crate::writer::{AppendError, Writer};
 
 /// Threads that parse and compare schemas at the same time. A caller gets one of them.
@@ -58,6 +63,14 @@ pub fn service(max_bytes: usize, context: Context) -> Router {
     Router::new().fallback(api::handle).with_state(Arc::new(registry))
 }
 
+/// Checks the body of `PUT /config` without a registry.
+///
+/// # Errors
+/// A setting is malformed or not supported.
+pub fn validate_config(body: serde_json::Map<String, Value>) -> Result<()> {
+    config::parse(body).map(drop)
+}
+
 struct Registry {
     store: Arc<Store>,
     authorizer: Authorizer,
@@ -79,11 +92,17 @@ struct Audit {
 }
 
 impl Audit {
-    /// Names the id and version of a schema, but never its text.
+    /// Names the id and version of a schema, but never its text or a contract, whose properties
+    /// may be sensitive.
     fn log(&self, response: &Value) {
         let result = match response.get("guid") {
             Some(_) => format!("id {}, version {}", response["id"], response["version"]),
-            None => response.to_string(),
+            None => {
+                let mut response = response.clone();
+                let values = response.as_object_mut().into_iter().flat_map(|it| it.values_mut());
+                values.filter(|it| it.is_object()).for_each(|it| *it = "omitted".into());
+                response.to_string()
+            }
         };
         self.permissions.audit_change(self.action, &self.resource, &result);
     }

@@ -6,60 +6,10 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use schema_records::{Definition, SchemaValue};
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
-
-/// A reference to a version of another subject.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SchemaReference {
-    pub(crate) name: String,
-    pub(crate) subject: String,
-    pub(crate) version: i32,
-}
-
-/// A JSON value that is kept as text, because a tree can take a hundred times the memory.
-#[derive(Clone, Debug)]
-pub(crate) struct JsonText(Arc<str>);
-
-impl JsonText {
-    pub(crate) fn new(value: &Value) -> Self {
-        Self(value.to_string().into())
-    }
-
-    pub(crate) fn value(&self) -> Value {
-        serde_json::from_str(&self.0).expect("the text was written from a parsed value")
-    }
-}
-
-impl PartialEq for JsonText {
-    fn eq(&self, other: &Self) -> bool {
-        // The order of fields does not matter.
-        self.0 == other.0 || self.0.len() == other.0.len() && self.value() == other.value()
-    }
-}
-
-impl Serialize for JsonText {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.value().serialize(serializer)
-    }
-}
-
-impl<'de> Deserialize<'de> for JsonText {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(Self::new(&Value::deserialize(deserializer)?))
-    }
-}
-
-/// Everything that a schema id stands for.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Definition {
-    pub(crate) schema_type: String,
-    pub(crate) references: Vec<SchemaReference>,
-    pub(crate) metadata: Option<JsonText>,
-    pub(crate) rule_set: Option<JsonText>,
-    pub(crate) text: String,
-}
 
 /// One version of a subject.
 #[derive(Clone, Debug)]
@@ -67,7 +17,8 @@ pub(crate) struct SchemaVersion {
     pub(crate) subject: Arc<str>,
     pub(crate) version: i32,
     pub(crate) id: i32,
-    pub(crate) guid: Uuid,
+    /// See [`Definition::guids`].
+    pub(crate) guids: [Uuid; 2],
     pub(crate) definition: Arc<Definition>,
     pub(crate) deleted: bool,
     /// The timestamp of its record, in milliseconds since the Unix epoch.
@@ -136,50 +87,6 @@ struct Key<'a> {
     context: Option<String>,
 }
 
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct SchemaValue {
-    subject: String,
-    version: i32,
-    id: i32,
-    schema_type: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    references: Option<Vec<SchemaReference>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    metadata: Option<JsonText>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    rule_set: Option<JsonText>,
-    schema: String,
-    #[serde(default)]
-    deleted: bool,
-}
-
-impl Definition {
-    /// The size of the schema, its references, metadata and rules, in bytes.
-    pub(crate) fn size(&self) -> usize {
-        let references = self.references.iter().map(|it| 64 + it.name.len() + it.subject.len());
-        let contract = [&self.metadata, &self.rule_set].into_iter().flatten().map(|it| it.0.len());
-        self.text.len() + references.chain(contract).sum::<usize>()
-    }
-
-    /// The MD5 digest of the text and the references, as in Confluent, and of metadata and rules.
-    pub(crate) fn guid(&self) -> Uuid {
-        let mut digest = md5::Context::new();
-        digest.consume(&self.text);
-        for reference in &self.references {
-            digest.consume(&reference.name);
-            digest.consume(&reference.subject);
-            digest.consume(reference.version.to_be_bytes());
-        }
-        for value in [&self.metadata, &self.rule_set].into_iter().flatten() {
-            let mut value = value.value();
-            value.sort_all_objects();
-            digest.consume(value.to_string());
-        }
-        Uuid::from_bytes(digest.finalize().0)
-    }
-}
-
 impl SchemaVersion {
     pub(crate) fn tombstone(&self) -> Record {
         Record::RemoveSchema { subject: Arc::clone(&self.subject), version: self.version }
@@ -211,19 +118,12 @@ impl Record {
         Ok(Some(match (&*keytype, value) {
             ("SCHEMA", Some(value)) => {
                 let value: SchemaValue = serde_json::from_slice(value)?;
-                let definition = Definition {
-                    schema_type: value.schema_type.unwrap_or_else(|| "AVRO".to_owned()),
-                    references: value.references.unwrap_or_default(),
-                    metadata: value.metadata,
-                    rule_set: value.rule_set,
-                    text: value.schema,
-                };
                 Self::Schema(SchemaVersion {
                     subject: value.subject.into(),
                     version: value.version,
                     id: value.id,
-                    guid: definition.guid(),
-                    definition: Arc::new(definition),
+                    guids: value.definition.guids(),
+                    definition: Arc::new(value.definition),
                     deleted: value.deleted,
                     timestamp_ms,
                 })
@@ -273,16 +173,11 @@ impl Record {
         };
         match self {
             Self::Schema(schema) => {
-                let definition = Definition::clone(&schema.definition);
                 let value = SchemaValue {
                     subject: schema.subject.to_string(),
                     version: schema.version,
                     id: schema.id,
-                    schema_type: Some(definition.schema_type),
-                    references: Some(definition.references).filter(|it| !it.is_empty()),
-                    metadata: definition.metadata,
-                    rule_set: definition.rule_set,
-                    schema: definition.text,
+                    definition: Definition::clone(&schema.definition),
                     deleted: schema.deleted,
                 };
                 let value = serde_json::to_string(&value).expect("all map keys are strings");

@@ -1,9 +1,10 @@
 //! The JSON forms of a schema in responses.
 
+use schema_records::{JsonText, SchemaReference};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::record::{JsonText, SchemaReference, SchemaVersion};
+use crate::record::SchemaVersion;
 
 /// An optional part of a response about a schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +63,8 @@ pub(crate) struct SchemaResponse<'a> {
     deleted: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) max_id: Option<i32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) aliases: Option<&'a Vec<String>>,
 }
 
 impl<'a> SchemaResponse<'a> {
@@ -72,7 +75,7 @@ impl<'a> SchemaResponse<'a> {
             subject: fields.contains(&Field::Subject).then_some(&schema.subject),
             version: fields.contains(&Field::Version).then_some(schema.version),
             id: fields.contains(&Field::Id).then_some(schema.id),
-            guid: schema.guid.to_string(),
+            guid: schema.guids[0].to_string(),
             schema_type: &definition.schema_type,
             references: &definition.references,
             metadata: definition.metadata.as_ref(),
@@ -81,6 +84,7 @@ impl<'a> SchemaResponse<'a> {
             ts: has_status.then_some(schema.timestamp_ms),
             deleted: has_status.then_some(schema.deleted),
             max_id: None,
+            aliases: None,
         }
     }
 }

@@ -119,7 +119,9 @@ impl State {
         self.bytes = if is_present { self.bytes + bytes } else { self.bytes - bytes };
         let context = subject::split(&schema.subject).0;
         self.by_id.set((schema.id, context.to_owned()), schema, is_present);
-        self.by_guid.set(schema.guid, schema, is_present);
+        for guid in schema.guids {
+            self.by_guid.set(guid, schema, is_present);
+        }
         for reference in &schema.definition.references {
             let target = (subject::qualify(context, &reference.subject), reference.version);
             self.by_reference.set(target, schema, is_present);
@@ -161,12 +163,17 @@ impl State {
 
     /// For a missing subject of the default context, the subjects with its name in other contexts.
     pub(crate) fn in_other_contexts(&self, subject: &str) -> Vec<String> {
-        let (DEFAULT_CONTEXT, name) = subject::split(subject) else { return Vec::new() };
         // Each context numbers its schemas from 1. If a producer got an id of another context,
         // consumers would look it up in this subject first, and could find another schema.
         if self.subjects.contains_key(subject) {
             return Vec::new();
         }
+        self.with_same_name(subject)
+    }
+
+    /// Like [`State::in_other_contexts`], also if `subject` exists.
+    pub(crate) fn with_same_name(&self, subject: &str) -> Vec<String> {
+        let (DEFAULT_CONTEXT, name) = subject::split(subject) else { return Vec::new() };
         let qualified = self.contexts.iter().map(|context| subject::qualify(context, name));
         qualified.filter(|it| self.subjects.contains_key(&**it)).collect()
     }
@@ -254,14 +261,25 @@ impl State {
         records
     }
 
-    /// The config of `scope`, completed from its context and from the global scope.
+    /// The config of `scope`, or else of its context or of the global scope. Only the compatibility
+    /// level and `normalize` are inherited individually.
     pub(crate) fn effective_config(&self, scope: &str) -> Config {
-        let mut config = Config::new();
-        config.insert("compatibilityLevel".to_owned(), Value::from("BACKWARD"));
-        for scope in [GLOBAL_SCOPE, &subject::context_scope(scope), scope] {
-            config.extend(self.configs.get(scope).cloned().unwrap_or_default());
+        let scopes = [scope, &subject::context_scope(scope), GLOBAL_SCOPE];
+        let configs = scopes.iter().filter_map(|it| self.configs.get(*it));
+        let mut config = configs.clone().next().cloned().unwrap_or_default();
+        for name in ["compatibilityLevel", "normalize"] {
+            let value = configs.clone().find_map(|it| it.get(name));
+            config.extend(value.map(|it| (name.to_owned(), it.clone())));
         }
+        config.entry("compatibilityLevel").or_insert_with(|| "BACKWARD".into());
         config
+    }
+
+    /// The subject for which `subject` is an alias. The target's own alias is not followed.
+    pub(crate) fn alias_target(&self, subject: &str) -> Option<String> {
+        let alias = self.configs.get(subject)?.get("alias")?.as_str()?;
+        let (context, name) = subject::split(subject);
+        (!alias.is_empty() && !name.is_empty()).then(|| subject::qualify(context, alias))
     }
 
     /// The mode of `scope`, or else of its context or of the global scope.

@@ -1,43 +1,16 @@
-//! Subject names, contexts, and their ACL resources.
-//!
-//! A subject in the default context `.` is written `name`, and in any other `:.context:name`. With
-//! an empty name, both forms denote the context itself, which can have a config and a mode.
+//! Subject names in requests, and their ACL resources.
+
+pub(crate) use schema_records::subject::{
+    DEFAULT_CONTEXT, GLOBAL_SCOPE, context_scope, qualify, split,
+};
 
 use crate::error::{Result, error};
 
-pub(crate) const DEFAULT_CONTEXT: &str = ".";
-/// The config and the mode of this context apply to all contexts that have none.
-pub(crate) const GLOBAL_SCOPE: &str = ":.__GLOBAL:";
 /// At the start of a subject prefix, matches every context.
 pub(crate) const ANY_CONTEXT: &str = ":*:";
 /// The ACL resource of the registry as a whole.
 pub(crate) const REGISTRY_RESOURCE: &str = "/registry";
 const MAX_SUBJECT_BYTES: usize = 1000;
-
-/// Splits a subject into its context, such as `.` or `.team`, and its unqualified name.
-pub(crate) fn split(subject: &str) -> (&str, &str) {
-    match subject.strip_prefix(':').filter(|rest| rest.starts_with('.')) {
-        Some(rest) => rest.split_once(':').unwrap_or((rest, "")),
-        None => (DEFAULT_CONTEXT, subject),
-    }
-}
-
-/// The only spelling of `subject` that is stored and authorized. An unqualified name is placed in
-/// `context`.
-pub(crate) fn qualify<'a>(mut context: &'a str, mut subject: &'a str) -> String {
-    while subject.starts_with(":.") {
-        (context, subject) = split(subject);
-        if context != DEFAULT_CONTEXT {
-            break;
-        }
-    }
-    if context == DEFAULT_CONTEXT { subject.to_owned() } else { format!(":{context}:{subject}") }
-}
-
-/// The context that contains `subject`, written as a subject with an empty name.
-pub(crate) fn context_scope(subject: &str) -> String {
-    qualify(split(subject).0, "")
-}
 
 /// Like [`qualify`], for a name from a request. Fails with 42208.
 pub(crate) fn parse(context: &str, subject: &str) -> Result<String> {

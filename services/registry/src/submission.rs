@@ -4,22 +4,27 @@
 //! the state only for short reads. The writer detects a change of the state in between.
 
 use std::cell::LazyCell;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use client::acl::Operation;
+use schema_records::{Contract, Definition, SchemaReference};
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use service_http::Permissions;
-use service_schemas::limits::{MAX_REFERENCES, is_cancelled};
-use service_schemas::{CompatibilityLevel, Reference, Schema, SchemaType, check_compatibility};
+use service_schemas::limits::is_cancelled;
+use service_schemas::{CompatibilityLevel, Schema, SchemaType, check_compatibility};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::Parsing;
-use crate::changes::{Change, require_writable};
-use crate::error::{Result, TIMEOUT, error, invalid_schema, schema_not_found};
-use crate::record::{Config, Definition, JsonText, Mode, Record, SchemaReference, SchemaVersion};
+use crate::changes::{Change, add_version, next_version, require_writable};
+use crate::contract::{Match, RequestedContract};
+use crate::error::{
+    Result, TIMEOUT, error, invalid_rule, invalid_schema, schema_not_found, unsupported,
+};
+use crate::record::{Config, Mode, Record, SchemaVersion};
+use crate::references::{Dependencies, formatted, parse_readable_avro, parse_stored, resolve};
 use crate::response::{ALL_FIELDS, Field, Format, schema_json};
 use crate::state::{State, Stored, VersionSelector};
 use crate::store::Store;
@@ -32,10 +37,14 @@ pub(crate) struct SchemaRequest {
     schema: Option<String>,
     schema_type: Option<String>,
     pub(crate) references: Option<Vec<SchemaReference>>,
-    metadata: Option<Box<Value>>,
-    rule_set: Option<Box<Value>>,
+    #[serde(flatten)]
+    contract: Contract,
     id: Option<i32>,
+    /// The expected number of the new version, or -1 to make the schema the latest version.
     version: Option<i32>,
+    schema_tags_to_add: Option<Vec<IgnoredAny>>,
+    schema_tags_to_remove: Option<Vec<IgnoredAny>>,
+    propagate_schema_tags: Option<bool>,
 }
 
 /// A schema that a client submits for a subject.
@@ -78,105 +87,21 @@ struct Candidate {
     schema: Schema,
     definition: Definition,
     is_normalized: bool,
+    contract: RequestedContract,
+    config: Config,
 }
 
-/// The direct and indirect references of a schema, each after its own references.
-#[derive(Default)]
-struct Dependencies {
-    names: BTreeSet<String>,
-    resolved: Vec<(String, Stored)>,
-}
-
-impl Dependencies {
-    fn of(state: &State, subject: &str, references: &[SchemaReference]) -> Result<Self> {
-        let mut dependencies = Self::default();
-        dependencies.add(state, subject, references)?;
-        Ok(dependencies)
-    }
-
-    fn add(&mut self, state: &State, subject: &str, references: &[SchemaReference]) -> Result<()> {
-        for reference in references {
-            if !self.names.insert(reference.name.clone()) {
-                continue;
-            }
-            // This also bounds the recursion.
-            if self.names.len() > MAX_REFERENCES {
-                return Err(error!(INVALID_SCHEMA, "More than {MAX_REFERENCES} references."));
-            }
-            let target = resolve(state, subject, reference, true)?;
-            self.add(state, &target.subject, &target.definition.references)?;
-            self.resolved.push((reference.name.clone(), target));
+impl SchemaRequest {
+    /// Checks what does not depend on the state. Fails with 400 or 42210.
+    pub(crate) fn validate(&self) -> Result<()> {
+        let edits = [&self.schema_tags_to_add, &self.schema_tags_to_remove];
+        if edits.into_iter().flatten().any(|it| !it.is_empty())
+            || self.propagate_schema_tags == Some(true)
+        {
+            return Err(unsupported("Editing the tags in the text of a schema"));
         }
-        Ok(())
+        self.contract.validate().map_err(invalid_rule)
     }
-
-    /// Requires `read` on every subject, because a response can quote any of their definitions.
-    fn authorize(&self, permissions: &Permissions) -> Result<()> {
-        let mut subjects = self.resolved.iter().map(|(_, target)| &target.subject);
-        subjects.try_for_each(|it| permissions.require(Operation::Read, &subject::resource(it)))
-    }
-
-    fn references(&self) -> Vec<Reference<'_>> {
-        let resolved = self.resolved.iter();
-        resolved.map(|(name, target)| Reference { name, text: &target.definition.text }).collect()
-    }
-}
-
-/// The version that `reference` in a schema of `subject` points to. Version -1 is the latest.
-fn resolve(
-    state: &State,
-    subject: &str,
-    reference: &SchemaReference,
-    include_deleted: bool,
-) -> Result<Stored> {
-    let target = subject::qualify(subject::split(subject).0, &reference.subject);
-    let selector = match reference.version {
-        -1 => VersionSelector::Latest,
-        number => VersionSelector::Number(number),
-    };
-    let found = state.version(&target, selector, include_deleted && reference.version != -1);
-    found.cloned().map_err(|cause| {
-        error!(INVALID_SCHEMA, "Cannot resolve the reference {:?}: {cause}", reference.name)
-    })
-}
-
-/// Parses a stored schema with its references.
-pub(crate) fn parse_stored(store: &Store, stored: &SchemaVersion) -> Result<Schema> {
-    let SchemaVersion { subject, version, definition, .. } = stored;
-    let dependencies = Dependencies::of(&store.state(), subject, &definition.references)?;
-    let parsed = definition.schema_type.parse().and_then(|schema_type| {
-        Schema::parse_stored(schema_type, &definition.text, &dependencies.references())
-    });
-    parsed.map_err(|cause| error!(INVALID_SCHEMA, "Stored version {version} is unusable: {cause}"))
-}
-
-/// The text of a stored schema in `format`. The resolved form needs `read` on all references.
-pub(crate) fn formatted(
-    store: &Store,
-    stored: &SchemaVersion,
-    format: Format,
-    permissions: &Permissions,
-) -> Result<String> {
-    let text = match format {
-        Format::Serialized => parse_stored(store, stored)?.serialized(),
-        Format::Resolved => parse_readable_avro(store, stored, permissions)?.resolved(false),
-    };
-    text.map_err(invalid_schema)
-}
-
-/// Like [`parse_stored`], and requires `read` on all references.
-fn parse_readable_avro(
-    store: &Store,
-    stored: &SchemaVersion,
-    permissions: &Permissions,
-) -> Result<Schema> {
-    // The same versions must be authorized and parsed, because an import can replace one.
-    let dependencies =
-        Dependencies::of(&store.state(), &stored.subject, &stored.definition.references)?;
-    dependencies.authorize(permissions)?;
-    let parsed =
-        Schema::parse_stored(SchemaType::Avro, &stored.definition.text, &dependencies.references());
-    parsed.map_err(invalid_schema)
 }
 
 impl Submission {
@@ -211,8 +136,10 @@ impl Submission {
 
     fn lookup_in_subject(&self, store: &Store, include_deleted: bool) -> Result<Value> {
         store.state().version(&self.subject, VersionSelector::Latest, include_deleted)?;
-        let candidate = self.parse(store)?;
-        let found = self.find(store, &candidate, include_deleted)?.ok_or_else(schema_not_found)?;
+        let candidate = self.parse(store, None)?;
+        let found = self
+            .find(store, &candidate, include_deleted, |it| candidate.contract.matches(it, true))?;
+        let found = found.ok_or_else(schema_not_found)?;
         // Confluent adds the status only if the texts differ.
         let is_identical = found.definition.text == candidate.definition.text;
         let fields = [Field::Subject, Field::Version, Field::Id];
@@ -233,7 +160,9 @@ impl Submission {
                 Err(cause) => return Err(error!(VERSION_NOT_FOUND, "{cause}")),
             },
         };
-        self.violations(store, &self.parse(store)?.schema, &previous)
+        let mut candidate = self.parse(store, None)?;
+        self.complete(store, &mut candidate)?;
+        self.violations(store, &candidate, &previous)
     }
 
     /// `POST /subjects/{subject}/versions`. Without `parsing`, returns `None` unless an earlier
@@ -245,21 +174,28 @@ impl Submission {
         {
             return Err(error!(INVALID_SUBJECT, "The subject {subject:?} is empty or reserved."));
         }
+        let (id, version) = self.id_and_version();
         let (mut checked, inputs) = (self.checked.blocking_lock(), self.inputs(&store.state()));
         if let Some(checked) = checked.as_ref().filter(|it| it.inputs == inputs) {
-            let mut change = self.add_version(&store.state(), Arc::clone(&checked.definition))?;
+            let mut change =
+                add_version(&store.state(), subject, Arc::clone(&checked.definition), id, version)?;
             change.response["schema"] = checked.text.clone();
             return Ok(Some(change));
         }
         if parsing == Parsing::Forbidden {
             return Ok(None);
         }
-        let (id, version) = self.id_and_version();
-        let mut candidate = self.parse(store)?;
-        if let Some(found) = self.find(store, &candidate, false)?
-            && id.is_none_or(|id| id == found.id)
-            && version.is_none_or(|version| version == found.version)
-        {
+        let latest = store.state().versions(subject, false).next_back().cloned();
+        let previous = latest.as_ref().filter(|_| id.is_none() && !self.has_schema());
+        let mut candidate = self.parse(store, previous.map(|it| &*it.definition))?;
+        let is_rollback = self.request.version == Some(-1);
+        let required = if is_rollback { latest.map(|it| it.version) } else { version };
+        let matches = |stored: &SchemaVersion| {
+            let is_eligible = id.is_none_or(|it| it == stored.id)
+                && required.is_none_or(|it| it == stored.version);
+            is_eligible.then(|| candidate.contract.matches(stored, false))?
+        };
+        if let Some(found) = self.find(store, &candidate, false, matches)? {
             // Confluent adds the status only if the request has a version.
             let fields = [Field::Id, Field::Version, Field::Status];
             let fields = if self.request.version.is_some() { &fields[..] } else { &fields[..2] };
@@ -278,12 +214,13 @@ impl Submission {
         if !is_import {
             self.prepare_new_version(store, &mut candidate)?;
         }
+        let allows_deleted = is_import || !self.is_validated(&candidate.config);
         let (definition, state) = (Arc::new(candidate.definition), store.state());
         // A reference to the latest version may have resolved to one that was added and deleted
         // during the parsing. Comparing the inputs would not show that.
-        let exists = |reference| resolve(&state, subject, reference, is_import).is_ok();
+        let exists = |reference| resolve(&state, subject, reference, allows_deleted).is_ok();
         let is_current = self.inputs(&state) == inputs && definition.references.iter().all(exists);
-        let mut change = self.add_version(&state, Arc::clone(&definition))?;
+        let mut change = add_version(&state, subject, Arc::clone(&definition), id, version)?;
         drop(state);
         if let Some(Record::Schema(added)) = change.records.last() {
             change.response = self.response(store, added, &[Field::Id, Field::Version])?;
@@ -291,6 +228,15 @@ impl Submission {
         let text = change.response["schema"].clone();
         *checked = is_current.then_some(Checked { inputs, definition, text });
         Ok(Some(change))
+    }
+
+    fn has_schema(&self) -> bool {
+        self.request.schema.as_ref().is_some_and(|it| !it.trim().is_empty())
+    }
+
+    /// Whether the checks for new schemas apply. The latest version's schema is not new.
+    fn is_validated(&self, config: &Config) -> bool {
+        self.has_schema() && config.get("validateNewSchemas") != Some(&json!(false))
     }
 
     fn id_and_version(&self) -> (Option<i32>, Option<i32>) {
@@ -310,64 +256,28 @@ impl Submission {
         Inputs { config, mode, versions }
     }
 
-    /// Chooses the id and the version of a valid, new `definition`.
-    fn add_version(&self, state: &State, definition: Arc<Definition>) -> Result<Change> {
-        let (subject, (id, version)) = (self.subject.as_str(), self.id_and_version());
-        let (context, is_import) = (subject::split(subject).0, id.is_some());
-        let guid = definition.guid();
-        let is_same =
-            |it: &&Stored| subject::split(&it.subject).0 == context && it.definition == definition;
-        let id = match id.or_else(|| state.with_guid(guid).find(is_same).map(|it| it.id)) {
-            Some(id) if state.with_id(context, id).all(|it| is_same(&it)) => id,
-            Some(id) => {
-                return Err(error!(NOT_PERMITTED, "The id {id} belongs to another schema."));
+    /// Validates `candidate` as a new schema, and gives it the contract of the next version.
+    fn complete(&self, store: &Store, candidate: &mut Candidate) -> Result<()> {
+        if self.is_validated(&candidate.config) {
+            candidate.schema.validate().map_err(invalid_schema)?;
+            for reference in &candidate.definition.references {
+                resolve(&store.state(), &self.subject, reference, false)?;
             }
-            None => next(state.max_id(context), "id")?,
-        };
-        let latest = state.versions(subject, true).next_back().map_or(0, |it| it.version);
-        let version = match version {
-            None => next(latest, "version")?,
-            Some(version) if !is_import && version - 1 != latest => {
-                return Err(error!(INVALID_SCHEMA, "Version {version} does not follow {latest}."));
-            }
-            Some(version) => version,
-        };
-        if state.versions(subject, true).any(|it| it.version == version && it.id != id) {
-            return Err(error!(NOT_PERMITTED, "Version {version} belongs to another schema."));
         }
-
-        let mut records = Vec::new();
-        if !state.contexts().contains(context) {
-            records.push(Record::Context { context: context.to_owned(), exists: true });
-        }
-        // The new version replaces soft-deleted versions of the same schema, unless a schema that
-        // is still readable by its id depends on them.
-        let replaced = state.versions(subject, true).filter(|it| it.deleted && it.id == id);
-        let replaced = replaced.filter(|it| it.version < version && !state.is_referenced(it));
-        records.extend(replaced.map(|it| it.tombstone()));
-        let subject = subject.into();
-        let schema = SchemaVersion {
-            subject,
-            version,
-            id,
-            guid,
-            definition,
-            deleted: false,
-            timestamp_ms: 0,
-        };
-        let response = schema_json(&schema, &[Field::Id, Field::Version]);
-        records.push(Record::Schema(schema));
-        Ok(Change { records, response })
+        let version = next_version(&store.state(), &self.subject)?;
+        let is_explicit = self.request.version.is_some_and(|it| it != 0);
+        candidate
+            .definition
+            .set_contract(&candidate.contract.of_new_version(version, is_explicit)?);
+        Ok(())
     }
 
-    /// Checks the references and the compatibility, and inherits metadata and rules.
+    /// Completes `candidate`, and fails with 40901 if it is incompatible.
     fn prepare_new_version(&self, store: &Store, candidate: &mut Candidate) -> Result<()> {
-        let (subject, definition) = (&self.subject, &mut candidate.definition);
-        for reference in &definition.references {
-            resolve(&store.state(), subject, reference, false)?;
-        }
+        self.complete(store, candidate)?;
+        let subject = &self.subject;
         let previous: Vec<_> = store.state().versions(subject, false).cloned().collect();
-        let violations = self.violations(store, &candidate.schema, &previous)?;
+        let violations = self.violations(store, candidate, &previous)?;
         if !violations.is_empty() {
             return Err(error!(
                 INCOMPATIBLE,
@@ -376,61 +286,67 @@ impl Submission {
                 violations.join(" | ")
             ));
         }
-        if let Some(latest) = previous.last().map(|it| &it.definition) {
-            definition.metadata = definition.metadata.take().or_else(|| latest.metadata.clone());
-            definition.rule_set = definition.rule_set.take().or_else(|| latest.rule_set.clone());
-        }
         Ok(())
     }
 
-    fn parse(&self, store: &Store) -> Result<Candidate> {
-        let SchemaRequest { schema, schema_type, metadata, rule_set, .. } = &self.request;
-        let schema_type = match schema_type.as_deref() {
-            None | Some("") => SchemaType::Avro,
-            Some(name) => name.parse().map_err(invalid_schema)?,
+    /// Parses the schema of the request, or that of `previous` in its place. It accepts all that a
+    /// registry may have stored, so that the producers of such a schema still find it.
+    fn parse(&self, store: &Store, previous: Option<&Definition>) -> Result<Candidate> {
+        let request = &self.request;
+        let (schema_type, text, mut references) = match previous {
+            Some(it) => {
+                // The response contains the schema.
+                self.permissions.require(Operation::Read, &subject::resource(&self.subject))?;
+                (&*it.schema_type, &*it.text, it.references.clone())
+            }
+            None => (
+                request.schema_type.as_deref().filter(|it| !it.is_empty()).unwrap_or("AVRO"),
+                request.schema.as_deref().unwrap_or_default(),
+                request.references.clone().unwrap_or_default(),
+            ),
         };
-        if [metadata, rule_set].into_iter().flatten().any(|it| !it.is_object()) {
-            return Err(error!(INVALID_SCHEMA, "metadata and ruleSet must be objects."));
-        }
-        let mut references = self.request.references.clone().unwrap_or_default();
+        let schema_type: SchemaType = schema_type.parse().map_err(invalid_schema)?;
         let state = store.state();
         for reference in &mut references {
             reference.version = resolve(&state, &self.subject, reference, true)?.version;
         }
         let dependencies = Dependencies::of(&state, &self.subject, &references)?;
         dependencies.authorize(&self.permissions)?;
-        let normalize = self.normalize
-            || state.effective_config(&self.subject).get("normalize") == Some(&json!(true));
-        let is_import = state.effective_mode(&self.subject) == Mode::Import;
+        // An import stores the schema and the contract as its source has them.
+        let is_import = self.id_and_version().0.is_some()
+            && state.effective_mode(&self.subject) == Mode::Import;
+        let config = if is_import { Config::new() } else { state.effective_config(&self.subject) };
+        let latest = state.versions(&self.subject, false).next_back().filter(|_| !is_import);
+        let latest = latest.map(|it| Arc::clone(&it.definition));
         drop(state);
 
-        // An import must accept what the source registry has stored.
-        let parse = if is_import { Schema::parse_stored } else { Schema::parse };
-        let text = schema.as_deref().unwrap_or_default();
-        let schema =
-            parse(schema_type, text, &dependencies.references()).map_err(invalid_schema)?;
+        let normalize = self.normalize || config.get("normalize") == Some(&json!(true));
+        let schema = Schema::parse_stored(schema_type, text, &dependencies.references())
+            .map_err(invalid_schema)?;
         let text = if normalize {
             references.sort_by(|a, b| a.name.cmp(&b.name));
             schema.normalized_text().map_err(invalid_schema)?
         } else {
             schema.text().to_owned()
         };
-        let definition = Definition {
-            schema_type: schema_type.to_string(),
-            references,
-            metadata: metadata.clone().and_then(without_nulls),
-            rule_set: rule_set.clone().and_then(without_nulls),
-            text,
-        };
-        Ok(Candidate { schema, definition, is_normalized: normalize })
+        if text.trim().is_empty() {
+            return Err(error!(INVALID_SCHEMA, "The schema is empty."));
+        }
+        let schema_type = schema_type.to_string();
+        let mut definition =
+            Definition { schema_type, references, metadata: None, rule_set: None, text };
+        definition.set_contract(&request.contract);
+        let contract = RequestedContract::new(&request.contract, latest.as_deref(), &config);
+        Ok(Candidate { schema, definition, is_normalized: normalize, contract, config })
     }
 
-    /// The latest version of the subject that is equivalent to `candidate`.
+    /// Of the versions whose schema is equivalent to `candidate`, the latest that `matches` best.
     fn find(
         &self,
         store: &Store,
         candidate: &Candidate,
         include_deleted: bool,
+        matches: impl Fn(&SchemaVersion) -> Option<Match>,
     ) -> Result<Option<Stored>> {
         let wanted = &candidate.definition;
         let is_identical = |stored: &Definition| {
@@ -454,8 +370,6 @@ impl Submission {
             let stored = &stored.definition;
             (may_be_reordered(stored) || may_be_inlined(stored) || is_identical(stored))
                 && stored.schema_type == wanted.schema_type
-                && (wanted.metadata.is_none() || stored.metadata == wanted.metadata)
-                && (wanted.rule_set.is_none() || stored.rule_set == wanted.rule_set)
         };
         let versions: Vec<_> = store
             .state()
@@ -464,13 +378,24 @@ impl Submission {
             .filter(may_match)
             .cloned()
             .collect();
-        if let Some(identical) = versions.iter().find(|it| is_identical(&it.definition)) {
-            return Ok(Some(Arc::clone(identical)));
-        }
-        let inline = LazyCell::new(|| candidate.schema.resolved(true));
+        let mut ranked = Vec::new();
         for stored in versions {
             self.check_deadline()?;
-            let is_equivalent = if may_be_inlined(&stored.definition) {
+            match matches(&stored) {
+                Some(Match::Requested) if is_identical(&stored.definition) => {
+                    return Ok(Some(stored));
+                }
+                Some(rank) => ranked.push((rank, stored)),
+                None => {}
+            }
+        }
+        ranked.sort_by_cached_key(|(rank, it)| (*rank, !is_identical(&it.definition)));
+        let inline = LazyCell::new(|| candidate.schema.resolved(true));
+        for (_, stored) in ranked {
+            self.check_deadline()?;
+            let is_equivalent = if is_identical(&stored.definition) {
+                true
+            } else if may_be_inlined(&stored.definition) {
                 let parsed = parse_readable_avro(store, &stored, &self.permissions);
                 parsed.is_ok_and(|it| inline.is_ok() && it.resolved(true) == *inline)
             } else {
@@ -483,25 +408,30 @@ impl Submission {
         Ok(None)
     }
 
-    /// How `schema` violates the subject's compatibility level. `previous` is oldest first.
+    /// How `candidate` violates the subject's compatibility level. `previous` is oldest first.
     fn violations(
         &self,
         store: &Store,
-        schema: &Schema,
+        candidate: &Candidate,
         previous: &[Stored],
     ) -> Result<Vec<String>> {
-        let config = store.state().effective_config(&self.subject);
+        let Candidate { schema, config, .. } = candidate;
         let level = config.get("compatibilityLevel").and_then(Value::as_str).unwrap_or_default();
         let level: CompatibilityLevel =
             level.parse().map_err(|cause| error!(STORE_ERROR, "{cause}"))?;
-        let count = match level {
-            CompatibilityLevel::None => 0,
-            level if level.is_transitive() => previous.len(),
-            _ => 1,
-        };
+        if level == CompatibilityLevel::None {
+            return Ok(Vec::new());
+        }
+        let property = config.get("compatibilityGroup").and_then(Value::as_str);
+        let group_of =
+            |it: &Definition| property.and_then(|name| it.metadata().properties.remove(name));
+        let group = group_of(&candidate.definition);
         // One version at a time, to bound the memory.
-        for stored in previous.iter().rev().take(count) {
+        for stored in previous.iter().rev() {
             self.check_deadline()?;
+            if group_of(&stored.definition) != group {
+                continue;
+            }
             let old = parse_stored(store, stored)?;
             let found = check_compatibility(level, schema, &[&old]).map_err(invalid_schema)?;
             if !found.is_empty() {
@@ -516,6 +446,9 @@ impl Submission {
                     .map(|it| format!("{it} ({level}, version {version})"))
                     .collect());
             }
+            if !level.is_transitive() {
+                break;
+            }
         }
         Ok(Vec::new())
     }
@@ -526,15 +459,4 @@ impl Submission {
         }
         Err(error!(TIMEOUT, "Comparing the schema with the subject's versions timed out."))
     }
-}
-
-fn next(current: i32, what: &str) -> Result<i32> {
-    current.checked_add(1).ok_or_else(|| error!(NOT_PERMITTED, "The largest {what} is in use."))
-}
-
-/// Clients differ in whether they omit an unset field or send `null`.
-fn without_nulls(mut object: Box<Value>) -> Option<JsonText> {
-    let fields = object.as_object_mut()?;
-    fields.retain(|_, value| !value.is_null());
-    (!fields.is_empty()).then(|| JsonText::new(&object))
 }

@@ -24,7 +24,7 @@ use crate::store::{Store, TOPIC, end_offset, is_retriable};
 
 const TRANSACTIONAL_ID: &str = "corelog-schema-registry";
 /// Bytes in the key and the value of a record; fits the default `max.message.bytes`.
-const MAX_RECORD_BYTES: usize = 1_000_000;
+pub const MAX_RECORD_BYTES: usize = 1_000_000;
 const MAX_REPLICATION_FACTOR: usize = 3;
 /// The timeout of a transaction, and of each step in it.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);

@@ -111,12 +111,20 @@ impl Schema {
         if schema.text.trim().is_empty() {
             return Err(invalid("the schema is empty"));
         }
-        match &schema.parsed {
-            Parsed::Avro(avro) => avro.validate()?,
-            Parsed::Protobuf(protobuf) => protobuf.validate_extensions()?,
-            Parsed::Json(_) => {}
-        }
+        schema.validate()?;
         Ok(schema)
+    }
+
+    /// Applies the checks for a new schema to a result of [`Schema::parse_stored`].
+    ///
+    /// # Errors
+    /// An Avro name or default, or a Protobuf extension, is invalid.
+    pub fn validate(&self) -> Result<()> {
+        match &self.parsed {
+            Parsed::Avro(avro) => avro.validate(),
+            Parsed::Protobuf(protobuf) => protobuf.validate_extensions(),
+            Parsed::Json(_) => Ok(()),
+        }
     }
 
     /// Like [`Schema::parse`], but accepts the invalid Avro names and defaults and the Protobuf

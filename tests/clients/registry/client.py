@@ -10,6 +10,7 @@ from confluent_kafka.schema_registry import Schema, SchemaRegistryClient, header
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
 from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSerializer
 from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
+from confluent_kafka.schema_registry.rules.cel.cel_executor import CelExecutor
 from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf.json_format import MessageToDict, ParseDict
 
@@ -22,6 +23,7 @@ from shop.cart_pb2 import Cart
 from shop.order_pb2 import Order
 
 MESSAGES = {"shop.Cart": Cart, "shop.Order": Order}
+CelExecutor.register()
 producer = Producer({"bootstrap.servers": job["bootstrap"]})
 
 
@@ -31,7 +33,9 @@ def client():
 
 
 def write(task):
-    conf = {"schema.id.serializer": header_schema_id_serializer} if task["header"] else None
+    conf = {"schema.id.serializer": header_schema_id_serializer} if task["header"] else {}
+    conf["auto.register.schemas"] = not task.get("registered")
+    conf["use.latest.with.metadata"] = task.get("metadata")
     values = task["values"]
     if task["format"] == "AVRO":
         serializer = AvroSerializer(client(), (SCHEMAS / "order.avsc").read_text(), conf=conf)

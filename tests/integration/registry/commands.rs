@@ -29,7 +29,7 @@ impl Shell {
     }
 
     /// Returns the exit code, standard output and standard error.
-    fn run(&self, script: &str, input: &str) -> (i32, String, String) {
+    pub(super) fn run(&self, script: &str, input: &str) -> (i32, String, String) {
         let mut bash = Command::new("bash");
         bash.args(["-c", &format!("corelog() {{ \"$CORELOG\" \"$@\"; }}\n{script}")])
             .current_dir(&self.dir)

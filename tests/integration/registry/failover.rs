@@ -144,3 +144,23 @@ fn zombie_writer_is_fenced_and_its_records_are_undone() {
     assert_eq!((&topic[3..5], topic.len()), (&undo[..], 6));
     fixture.finish();
 }
+
+#[test]
+fn writers_at_three_nodes_all_succeed_on_slow_disks() {
+    let config = "journal-interval-ms = 100\n[registry]\naddress = \"127.0.0.1:0\"\n[defaults]\n\"transaction.state.log.num.partitions\" = 1\n";
+    let Some(cluster) = start_cluster("registry-writers", 3, config) else { return };
+    let registries =
+        Vec::from_iter(cluster.brokers.iter().map(|it| Registry::from_log(&it.plan.log)));
+    register(&registries, 0, "first", &avro(&[]));
+    thread::scope(|scope| {
+        for (node, registry) in registries.iter().enumerate() {
+            scope.spawn(move || {
+                for name in (0..4).map(|it| format!("s{node}_{it}")) {
+                    registry.register(&name, &avro(&[&name]));
+                }
+            });
+        }
+    });
+    assert_eq!(registries[0].get("/schemas/ids/1?fetchMaxId=true")["maxId"], 13);
+    end_cluster(cluster);
+}

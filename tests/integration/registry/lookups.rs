@@ -2,13 +2,11 @@
 
 use serde_json::{Value, json};
 
-use super::{avro, corelog, start};
+use super::{NONE, avro, corelog, start};
 use crate::fixture::is_apache_kafka;
 
-const NONE: &Value = &Value::Null;
-
 /// An array of the record that is registered as `order`.
-fn orders() -> Value {
+pub(super) fn orders() -> Value {
     let reference = json!({ "name": "Order", "subject": "order", "version": 1 });
     json!({ "schema": r#"{"type":"array","items":"Order"}"#, "references": [reference] })
 }
@@ -64,6 +62,10 @@ fn an_unqualified_subject_is_found_in_another_context_with_its_own_references() 
     assert!(!refused.status.success(), "{refused:?}");
     corelog(&fixture.plan, &["produce", "t", "--schema=:.old:t-value:1", &url], record);
     assert_eq!(corelog(&fixture.plan, &["consume", "t", "--exit", &url], ""), record);
+
+    // The record has id 2, which is also the next id of the default context.
+    assert_eq!(registry.register("t-value", &json!({ "schema": "\"bytes\"" })), 3);
+    assert_eq!(corelog(&fixture.plan, &["consume", "t", "--exit", &url], ""), record);
     fixture.finish();
 }
 
@@ -90,7 +92,7 @@ fn query_parameters_take_effect_or_are_rejected() {
     assert_eq!(registry.get("/subjects/order/versions/1/referencedby"), json!([]));
     assert_eq!(registry.get("/subjects/order/versions/1/referencedby?deleted=true"), json!([2]));
 
-    for path in ["?aliases=true", "?ruleType=CEL", "/ids/1?findTags=PII", "/ids/1?format=short"] {
+    for path in ["?ruleType=CEL", "/ids/1?findTags=PII", "/ids/1?format=short"] {
         assert_eq!(registry.code(&format!("GET /schemas{path}"), NONE), 400, "{path}");
     }
     assert_eq!(registry.code("GET /schemas?aliases=false&ruleType=", NONE), 200);

@@ -58,7 +58,6 @@ fn transitive_levels_contexts_and_metadata() {
     assert_eq!(registry.code("POST /subjects/t/versions", &retyped), 40901);
     registry.delete("/subjects/t/versions/1");
     assert_eq!(registry.ok("POST /subjects/:.:t/versions", &retyped)["version"], 3);
-    assert_eq!(registry.code("PUT /config/t", &json!({ "alias": "u" })), 42203);
     assert_eq!(registry.code("POST /subjects/a%0Ab/versions", &retyped), 42208);
 
     registry.ok("PUT /contexts/.team/config", &json!({ "compatibility": "NONE" }));

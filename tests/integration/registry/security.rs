@@ -123,7 +123,19 @@ fn callers_are_authenticated_authorized_and_audited() {
     assert_eq!(alice.get("/schemas/ids/2/subjects"), json!(["orders-value"]));
     let mut referring = avro(&["r"]);
     referring["references"] = json!([{ "name": "Order", "subject": "secret", "version": 1 }]);
+    admin.ok("PUT /config/orders-alias", &json!({ "alias": "secret" }));
+    allow(&fixture, "alice", &["alter"], &["--topic", "/subjects/orders-alias"]);
+    allow(&fixture, "alice", &["write"], &["--topic", "/subjects/write-only"]);
+    eventually("the new ACLs", || {
+        alice.code("POST /subjects/write-only/versions", &avro(&[])) == 200
+    });
     let denied = [
+        ("GET /subjects/orders-alias/versions/1", NONE),
+        ("GET /schemas/ids/1?subject=orders-alias", NONE),
+        ("POST /subjects/orders-alias/versions", &avro(&[])),
+        ("PUT /config/orders-alias", &json!({ "alias": "a-secret" })),
+        ("POST /subjects/write-only/versions", &json!({ "metadata": {} })),
+        ("DELETE /contexts/.hidden", NONE),
         ("GET /schemas/ids/1", NONE),
         ("GET /schemas/ids/1?subject=orders-value", NONE),
         ("GET /schemas/ids/1/schema", NONE),

@@ -7,6 +7,7 @@ use serde_json::json;
 use tests::wire::{PRODUCE, Wire, produce_body};
 
 use super::commands::{Shell, guid};
+use super::contracts::{LEGACY_GUID, described_int};
 use super::http::Registry;
 use super::{TIMEOUT, avro, start};
 use crate::fixture::{end_cluster, is_apache_kafka, now_ms, start_cluster};
@@ -285,4 +286,22 @@ fn costly_batches_are_validated_to_their_end() {
         let records = [(None, Some(&large[..]), None), (None, Some(&framed(last)), None)];
         assert_eq!(wire.produce("t", 0, &batch(Compression::Zstd, &records)).unwrap().0, code);
     }
+}
+
+#[test]
+fn validation_follows_an_alias_and_accepts_the_guids_of_earlier_releases() {
+    if is_apache_kafka() {
+        return;
+    }
+    let (fixture, registry) = start("validation-alias", "");
+    let mut wire = fixture.connect();
+    assert_eq!(wire.create_topic("t", 1, &[VALUES]).unwrap(), 0);
+    let id = registry.register("shared", &described_int());
+    assert_eq!(produce(&mut wire, 0, id), INVALID_RECORD);
+    registry.ok("PUT /config/t-value", &json!({ "alias": "shared" }));
+    assert_eq!(produce(&mut wire, 0, id), 0);
+    let header = [&[1][..], &guid(&json!({ "guid": LEGACY_GUID }))].concat();
+    let records = batch(Compression::None, &[(None, Some(b"bare"), Some(&header))]);
+    assert_eq!(wire.produce("t", 0, &records).unwrap().0, 0);
+    fixture.finish();
 }

@@ -4,10 +4,11 @@
 use std::sync::Arc;
 
 use protocol::schema_id::SchemaId;
+use schema_records::SchemaValue;
+use schema_records::subject::{DEFAULT_CONTEXT, qualify};
 use serde::Deserialize;
-use serde_json::Value;
 
-use crate::shard::schema_ids::{Subjects, Versions};
+use crate::shard::schema_ids::{Subject, Subjects};
 
 #[derive(Deserialize)]
 struct Key {
@@ -18,45 +19,13 @@ struct Key {
 }
 
 #[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct SchemaValue {
-    id: i32,
-    schema: String,
-    references: Option<Vec<Reference>>,
-    metadata: Option<Value>,
-    rule_set: Option<Value>,
-    #[serde(default)]
-    deleted: bool,
-}
-
-#[derive(Deserialize)]
-struct Reference {
-    name: String,
-    subject: String,
-    version: i32,
+struct ConfigValue {
+    alias: Option<String>,
 }
 
 #[derive(Deserialize)]
 struct DeleteSubjectValue {
     version: i32,
-}
-
-impl SchemaValue {
-    /// The GUID is not stored. This must match `Definition::guid` in `services/registry`.
-    fn guid(self) -> [u8; 16] {
-        let mut digest = md5::Context::new();
-        digest.consume(&self.schema);
-        for reference in self.references.iter().flatten() {
-            digest.consume(&reference.name);
-            digest.consume(&reference.subject);
-            digest.consume(reference.version.to_be_bytes());
-        }
-        for mut value in [self.metadata, self.rule_set].into_iter().flatten() {
-            value.sort_all_objects();
-            digest.consume(value.to_string());
-        }
-        digest.finalize().0
-    }
 }
 
 /// Applies one record; a `value` of `None` is a tombstone. A malformed record changes nothing.
@@ -66,33 +35,44 @@ pub(super) fn apply(
     value: Option<&[u8]>,
 ) -> serde_json::Result<()> {
     let Key { keytype, subject, version } = serde_json::from_slice(key)?;
-    let Some(subject) = subject.filter(|it| it.ends_with("-key") || it.ends_with("-value")) else {
+    let Some(subject) = subject else {
         return Ok(());
     };
     match (keytype.as_str(), value) {
         ("SCHEMA", value) => {
             let schema: Option<SchemaValue> = value.map(serde_json::from_slice).transpose()?;
             let schema = schema.filter(|it| !it.deleted);
-            let ids = schema.map(|it| [SchemaId::Number(it.id), SchemaId::Guid(it.guid())]);
-            update(subjects, &subject, |versions| match ids {
-                Some(ids) => drop(versions.insert(version, ids)),
-                None => drop(versions.remove(&version)),
+            let ids = schema.map(|it| {
+                let [guid, legacy] =
+                    it.definition.guids().map(|it| SchemaId::Guid(it.into_bytes()));
+                [SchemaId::Number(it.id), guid, legacy]
+            });
+            update(subjects, &subject, |it| match ids {
+                Some(ids) => drop(it.versions.insert(version, ids)),
+                None => drop(it.versions.remove(&version)),
+            });
+        }
+        ("CONFIG", value) => {
+            let config: Option<ConfigValue> = value.map(serde_json::from_slice).transpose()?;
+            let alias = config.and_then(|it| it.alias).filter(|it| !it.is_empty());
+            update(subjects, &subject, |it| {
+                it.alias = alias.map(|it| qualify(DEFAULT_CONTEXT, &it));
             });
         }
         ("DELETE_SUBJECT", Some(value)) => {
             let DeleteSubjectValue { version: last } = serde_json::from_slice(value)?;
-            update(subjects, &subject, |versions| versions.retain(|version, _| *version > last));
+            update(subjects, &subject, |it| it.versions.retain(|version, _| *version > last));
         }
         _ => {}
     }
     Ok(())
 }
 
-fn update(subjects: &mut Subjects, subject: &str, change: impl FnOnce(&mut Versions)) {
+fn update(subjects: &mut Subjects, subject: &str, change: impl FnOnce(&mut Subject)) {
     let subjects = Arc::make_mut(subjects);
-    let versions = Arc::make_mut(subjects.entry(subject.into()).or_default());
-    change(versions);
-    if versions.is_empty() {
+    let entry = Arc::make_mut(subjects.entry(subject.into()).or_default());
+    change(entry);
+    if entry.versions.is_empty() && entry.alias.is_none() {
         subjects.remove(subject);
     }
 }

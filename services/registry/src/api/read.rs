@@ -1,6 +1,6 @@
 //! The handlers of GET requests. Listings omit what the caller may not see.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use client::acl::Operation;
@@ -11,17 +11,19 @@ use uuid::Uuid;
 use super::not_found;
 use super::request::{Request, parse_version};
 use crate::error::{Result, error, schema_not_found};
-use crate::record::JsonText;
+use crate::references::formatted;
 use crate::response::{ALL_FIELDS, Field, SchemaResponse};
 use crate::state::{State, Stored, VersionSelector};
 use crate::store::Store;
 use crate::subject::{self, ANY_CONTEXT, DEFAULT_CONTEXT};
-use crate::submission::formatted;
 
 /// Schemas in one response of `GET /schemas`, as in Confluent.
 const MAX_LISTED_SCHEMAS: usize = 1000;
 /// Bytes of schemas, metadata and rules in one response of `GET /schemas`.
 const MAX_LISTED_BYTES: usize = 16 << 20;
+
+/// The names of aliases by their target.
+type Aliases = BTreeMap<String, Vec<String>>;
 
 /// Whether a response is a JSON object, or only the text of the schema as for `.../schema`.
 #[derive(Clone, Copy)]
@@ -107,8 +109,8 @@ impl Request {
     }
 
     pub(super) async fn list_versions(&self, subject: &str) -> Result<Value> {
-        let subject = self.authorize(Operation::Describe, subject)?;
-        let state = self.synced().await?.state();
+        let subject = self.resolve(Operation::Describe, subject).await?;
+        let state = self.registry.store.state();
         state.version(&subject, VersionSelector::Latest, self.is_listed(true))?;
         if self.flag("deletedAsNegative") {
             let signed = |it: &Stored| i64::from(it.version) * if it.deleted { -1 } else { 1 };
@@ -125,23 +127,55 @@ impl Request {
 
     pub(super) async fn list_schemas(&self) -> Result<String> {
         let prefix = self.subject_prefix()?;
-        let schemas = self.listed_schemas(&self.synced().await?.state(), &prefix)?;
+        let aliases = self.listed_aliases(&self.synced().await?.state(), &prefix);
+        let schemas = self.listed_schemas(&self.registry.store.state(), &prefix, &aliases)?;
         let serialize = move |_: &Store| {
-            let list = Vec::from_iter(schemas.iter().map(|it| SchemaResponse::new(it, ALL_FIELDS)));
+            let list = Vec::from_iter(schemas.iter().map(|it| {
+                let mut response = SchemaResponse::new(it, ALL_FIELDS);
+                response.aliases = aliases.get(&*it.subject);
+                response
+            }));
             serde_json::to_string(&list).map_err(crate::internal)
         };
         self.registry.compute(&self.permissions, serialize).await
     }
 
-    fn listed_schemas(&self, state: &State, prefix: &str) -> Result<Vec<Stored>> {
+    /// With `aliases=true`, the visible aliases that match `prefix`.
+    fn listed_aliases(&self, state: &State, prefix: &str) -> Aliases {
+        let mut aliases = Aliases::new();
+        if !self.flag("aliases") {
+            return aliases;
+        }
+        for name in state.configs.keys().filter(|it| subject::has_prefix(it, prefix)) {
+            if let Some(target) = state.alias_target(name)
+                && self.allows(Operation::Describe, name)
+            {
+                aliases.entry(target).or_default().push(name.clone());
+            }
+        }
+        aliases
+    }
+
+    fn listed_schemas(
+        &self,
+        state: &State,
+        prefix: &str,
+        aliases: &Aliases,
+    ) -> Result<Vec<Stored>> {
         let (deleted, latest_only) = (self.flag("deleted"), self.flag("latestOnly"));
-        let subjects = state.subjects(prefix).filter(|it| self.allows(Operation::Read, it));
+        let is_selected = |it: &&str| subject::has_prefix(it, prefix) || aliases.contains_key(*it);
+        // The default context comes first.
+        let subjects =
+            state.subjects("").chain(state.subjects(ANY_CONTEXT).filter(|it| it.starts_with(":.")));
+        let subjects = subjects.filter(is_selected).filter(|it| self.allows(Operation::Read, it));
         let schemas = subjects.flat_map(|subject| {
             let older = if latest_only { state.versions(subject, deleted).count() } else { 0 };
             state.versions(subject, deleted).skip(older.saturating_sub(1))
         });
         let schemas: Vec<_> = self.page(schemas, MAX_LISTED_SCHEMAS)?.cloned().collect();
-        if schemas.iter().map(|it| it.definition.size()).sum::<usize>() > MAX_LISTED_BYTES {
+        let names = schemas.iter().filter_map(|it| aliases.get(&*it.subject)).flatten();
+        let sizes = schemas.iter().map(|it| it.definition.size()).chain(names.map(String::len));
+        if sizes.sum::<usize>() > MAX_LISTED_BYTES {
             return Err(error!(
                 TOO_LARGE,
                 "The schemas exceed {MAX_LISTED_BYTES} bytes; set a limit."
@@ -156,10 +190,10 @@ impl Request {
         version: &str,
         form: Form,
     ) -> Result<String> {
-        let subject = self.authorize(Operation::Read, subject)?;
+        let subject = self.resolve(Operation::Read, subject).await?;
         let selector = parse_version(version)?;
         let schema = {
-            let state = self.synced().await?.state();
+            let state = self.registry.store.state();
             let find =
                 |subject: &str| state.version(subject, selector, self.flag("deleted")).cloned();
             find(&subject).or_else(|error| {
@@ -173,19 +207,22 @@ impl Request {
 
     /// The latest version whose metadata properties include every `key` with its `value`.
     pub(super) async fn get_by_metadata(&self, subject: &str) -> Result<String> {
-        let subject = self.authorize(Operation::Read, subject)?;
+        let subject = self.resolve(Operation::Read, subject).await?;
+        if self.parameters("key").count() != self.parameters("value").count() {
+            return Err(ApiError::new(400, "Each parameter key needs one parameter value."));
+        }
         let wanted = self.parameters("key").zip(self.parameters("value"));
         let wanted: Vec<_> =
             wanted.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
         let versions: Vec<Stored> = {
-            let (state, deleted) = (self.synced().await?.state(), self.flag("deleted"));
+            let (state, deleted) = (self.registry.store.state(), self.flag("deleted"));
             state.version(&subject, VersionSelector::Latest, deleted)?;
             state.versions(&subject, deleted).cloned().collect()
         };
         let matches = move |schema: &Stored| {
-            let metadata = schema.definition.metadata.as_ref().map(JsonText::value);
-            metadata
-                .is_some_and(|it| wanted.iter().all(|(key, value)| it["properties"][key] == *value))
+            let properties = schema.definition.metadata().properties;
+            schema.definition.metadata.is_some()
+                && wanted.iter().all(|(key, value)| properties.get(key) == Some(value))
         };
         let find = move |_: &Store| Ok(versions.into_iter().rfind(matches));
         let schema = self.registry.compute(&self.permissions, find).await?;
@@ -193,9 +230,9 @@ impl Request {
     }
 
     pub(super) async fn referenced_by(&self, subject: &str, version: &str) -> Result<Value> {
-        let subject = self.authorize(Operation::Read, subject)?;
+        let subject = self.resolve(Operation::Read, subject).await?;
         let selector = parse_version(version)?;
-        let state = self.synced().await?.state();
+        let state = self.registry.store.state();
         let referrers =
             state.referrers(state.version(&subject, selector, true)?, self.flag("deleted"));
         let visible = referrers.filter(|it| self.allows(Operation::Describe, &it.subject));
@@ -208,6 +245,7 @@ impl Request {
         let store = &self.registry.store;
         let find = || {
             let state = store.state();
+            let hint = state.alias_target(&hint).unwrap_or_else(|| hint.clone());
             let readable = |it: &&Stored| self.allows(Operation::Read, &it.subject);
             let preferred = match key {
                 SchemaKey::Id(id) if !hint.is_empty() => state.latest_with_id(&hint, id),
@@ -271,6 +309,7 @@ impl Request {
     async fn visible_versions(&self, key: SchemaKey) -> Result<Vec<Stored>> {
         let hint = self.subject(self.parameter("subject").unwrap_or_default())?;
         let store = self.synced().await?;
+        let hint = store.state().alias_target(&hint).unwrap_or(hint);
         let is_visible = |it: &&Stored| self.allows(Operation::Describe, &it.subject);
         let mut versions: Vec<_> =
             key.versions(&store.state(), &hint).filter(is_visible).cloned().collect();
@@ -295,7 +334,11 @@ impl Request {
             text = self.registry.compute(&self.permissions, work).await?;
             response.schema = &text;
         }
-        if self.parameter("referenceFormat") == Some("qualified") {
+        let reference_format = self.parameter("referenceFormat").unwrap_or_default();
+        if !["", "default", "qualified"].contains(&reference_format) {
+            return Err(ApiError::new(400, "The referenceFormat must be default or qualified."));
+        }
+        if reference_format == "qualified" {
             references = schema.definition.references.clone();
             for reference in references.iter_mut().filter(|it| !it.subject.starts_with(":.")) {
                 reference.subject =

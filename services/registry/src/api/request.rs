@@ -12,7 +12,7 @@ use serde_json::Value;
 use service_http::{ApiError, Caller, MAX_BODY_BYTES, Permissions};
 
 use crate::Registry;
-use crate::error::{Result, error};
+use crate::error::{Result, error, unsupported};
 use crate::response::Format;
 use crate::state::VersionSelector;
 use crate::subject::{self, ANY_CONTEXT, DEFAULT_CONTEXT};
@@ -24,8 +24,8 @@ const ACCEPTED_MEDIA_TYPES: [&str; 4] = [
     "application/octet-stream",
 ];
 /// Parameters of Confluent's API that are rejected, because ignoring them gives a wrong result.
-const UNSUPPORTED_PARAMETERS: [&str; 6] =
-    ["aliases", "associationType", "findTags", "lifecycle", "resourceType", "ruleType"];
+const UNSUPPORTED_PARAMETERS: [&str; 5] =
+    ["associationType", "findTags", "lifecycle", "resourceType", "ruleType"];
 /// JSON values in a body. A parsed value can take a hundred times the memory of its text.
 const MAX_BODY_VALUES: usize = 4096;
 
@@ -86,7 +86,7 @@ impl Request {
         let mut used =
             query.iter().filter(|(_, it)| !it.is_empty() && !it.eq_ignore_ascii_case("false"));
         if let Some((name, _)) = used.find(|(name, _)| UNSUPPORTED_PARAMETERS.contains(&&**name)) {
-            return Err(ApiError::new(400, format_args!("The parameter {name} is not supported.")));
+            return Err(unsupported(format_args!("The parameter {name}")));
         }
         let context = context.map(|it| it.trim_matches(':'));
         if context.is_some_and(|it| it.contains(':')) {
@@ -136,6 +136,17 @@ impl Request {
         let subject = self.subject(name)?;
         self.permissions.require(operation, &subject::resource(&subject))?;
         Ok(subject)
+    }
+
+    /// Like [`Request::authorize`], but returns the target of an alias, on which it requires
+    /// `operation` too. Afterwards the state includes all acknowledged writes.
+    pub(super) async fn resolve(&self, operation: Operation, name: &str) -> Result<String> {
+        let subject = self.authorize(operation, name)?;
+        let Some(target) = self.synced().await?.state().alias_target(&subject) else {
+            return Ok(subject);
+        };
+        self.permissions.require(operation, &subject::resource(&target))?;
+        Ok(target)
     }
 
     pub(super) fn allows(&self, operation: Operation, subject: &str) -> bool {

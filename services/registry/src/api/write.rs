@@ -7,34 +7,32 @@ use service_schemas::limits::MAX_REFERENCES;
 use tokio::time::Instant;
 
 use super::request::{Request, parse_version};
-use crate::Audit;
 use crate::changes::{self, Change};
 use crate::error::{Result, error};
 use crate::record::Config;
 use crate::state::State;
 use crate::subject::{self, REGISTRY_RESOURCE};
 use crate::submission::{SchemaRequest, Submission};
+use crate::{Audit, config};
 
 impl Request {
     pub(super) async fn register(&self, subject: &str) -> Result<Value> {
-        let submission = self.submission(Operation::Write, subject)?;
+        let submission = self.submission(Operation::Write, subject).await?;
         let audit = self.audit("register schema", &submission.subject);
         self.registry.write(audit, move |store, parsing| submission.register(store, parsing)).await
     }
 
     pub(super) async fn lookup(&self, subject: &str) -> Result<Value> {
         let (submission, deleted) =
-            (self.submission(Operation::Read, subject)?, self.flag("deleted"));
-        self.synced().await?;
+            (self.submission(Operation::Read, subject).await?, self.flag("deleted"));
         self.registry
             .compute(&self.permissions, move |store| submission.lookup(store, deleted))
             .await
     }
 
     pub(super) async fn check(&self, subject: &str, version: Option<&str>) -> Result<Value> {
-        let submission = self.submission(Operation::Read, subject)?;
+        let submission = self.submission(Operation::Read, subject).await?;
         let version = version.map(parse_version).transpose()?;
-        self.synced().await?;
         let messages = self
             .registry
             .compute(&self.permissions, move |store| submission.check(store, version))
@@ -47,9 +45,10 @@ impl Request {
     }
 
     /// Decodes the body, and requires `operation` on the subject and `read` on its references.
-    fn submission(&self, operation: Operation, subject: &str) -> Result<Submission> {
-        let subject = self.authorize(operation, subject)?;
+    async fn submission(&self, operation: Operation, subject: &str) -> Result<Submission> {
+        let subject = self.resolve(operation, subject).await?;
         let request: SchemaRequest = self.json()?;
+        request.validate()?;
         let references = request.references.as_deref().unwrap_or_default();
         if references.len() > MAX_REFERENCES {
             return Err(error!(INVALID_SCHEMA, "More than {MAX_REFERENCES} references."));
@@ -91,8 +90,13 @@ impl Request {
     }
 
     pub(super) async fn set_config(&self, scope: &str) -> Result<Value> {
-        let (scope, body) = (self.authorize(Operation::Alter, scope)?, self.json::<Config>()?);
-        self.change("set config", scope, move |state, it| changes::set_config(state, it, &body))
+        let scope = self.authorize(Operation::Alter, scope)?;
+        let update = config::parse(self.json()?)?;
+        // An alias redirects the registrations of other users, who may have more permissions.
+        if let Some(target) = config::alias_target(&scope, &update)? {
+            self.permissions.require(Operation::Alter, &subject::resource(&target))?;
+        }
+        self.change("set config", scope, move |state, it| config::set_config(state, it, &update))
             .await
     }
 
@@ -100,7 +104,7 @@ impl Request {
         self.change(
             "delete config",
             self.authorize(Operation::Alter, scope)?,
-            changes::delete_config,
+            config::delete_config,
         )
         .await
     }
@@ -119,6 +123,12 @@ impl Request {
             changes::delete_mode(state, it, recursive)
         })
         .await
+    }
+
+    pub(super) async fn delete_context(&self, context: &str) -> Result<Value> {
+        let name = context.trim_matches(':');
+        let scope = self.mode_scope(&format!(":.{}:", name.strip_prefix('.').unwrap_or(name)))?;
+        self.change("delete context", subject::context_scope(&scope), changes::delete_context).await
     }
 
     /// Any mode requires `alter` on the registry: an import chooses ids that all subjects share.

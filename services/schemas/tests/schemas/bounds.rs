@@ -359,7 +359,7 @@ fn work_stops_when_its_waiter_is_gone() {
 #[test]
 fn references_share_the_limit_on_json_values() {
     let text = &format!(r#"{{"type":"string","x":[{}0]}}"#, "0,".repeat(200_000));
-    let references = ["a", "b"].map(|name| service_schemas::Reference { name, text });
+    let references = ["a", "b"].map(|name| Reference { name, text });
     for kind in [Avro, Json] {
         Schema::parse(kind, text, &references[..1]).unwrap();
         assert_limited(Schema::parse(kind, text, &references));

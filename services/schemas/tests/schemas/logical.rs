@@ -12,7 +12,7 @@ const ORDER: &str = r#"syntax = "proto3"; import "confluent/type/decimal.proto";
     message Id { int32 n = 1; }"#;
 
 fn avro(text: &str) -> Schema {
-    Schema::parse(SchemaType::Avro, text, &[]).unwrap()
+    Schema::parse(SchemaType::Avro, text, &[]).expect("the test data is valid")
 }
 
 fn body(schema: &Schema, json: &str) -> Option<Vec<u8>> {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/confluentinc/confluent-kafka-go/v2/kafka"
 	"github.com/confluentinc/confluent-kafka-go/v2/schemaregistry"
+	"github.com/confluentinc/confluent-kafka-go/v2/schemaregistry/rules/cel"
 	"github.com/confluentinc/confluent-kafka-go/v2/schemaregistry/serde"
 	"github.com/confluentinc/confluent-kafka-go/v2/schemaregistry/serde/avrov2"
 	"github.com/confluentinc/confluent-kafka-go/v2/schemaregistry/serde/jsonschema"
@@ -34,7 +35,8 @@ type job struct {
 
 type task struct {
 	Action, Topic, Format, Message string
-	Header                         bool
+	Header, Registered             bool
+	Metadata                       map[string]string
 	Values                         []json.RawMessage
 	Count                          int
 	Subject                        string
@@ -95,6 +97,8 @@ func (j job) serializer(t task) serde.Serializer {
 		s := must(jsonschema.NewSerializer(j.client(), serde.ValueSerde, jsonschema.NewSerializerConfig()))
 		serializer, base = s, &s.BaseSerializer
 	}
+	base.Conf.AutoRegisterSchemas = !t.Registered
+	base.Conf.UseLatestWithMetadata = t.Metadata
 	if t.Header {
 		base.SchemaIDSerializer = serde.HeaderSchemaIDSerializer
 	}
@@ -187,6 +191,7 @@ func (j job) run(t task) (outcome map[string]any) {
 }
 
 func main() {
+	cel.Register()
 	var j job
 	if err := json.NewDecoder(os.Stdin).Decode(&j); err != nil {
 		log.Fatal(err)
