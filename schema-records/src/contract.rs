@@ -177,6 +177,18 @@ impl Contract {
         self
     }
 
+    /// Like [`Self::merge`], and `enableAt` cannot switch off the rules of `other`.
+    #[must_use]
+    pub fn override_with(mut self, other: Self) -> Self {
+        if let Some(own) = &mut self.rule_set
+            && other.rule_set.as_ref().is_some_and(|it| it.rules().next().is_some())
+        {
+            own.enable_at =
+                own.enable_at.filter(|it| matches!(it, Environment::All | Environment::Client));
+        }
+        self.merge(other)
+    }
+
     /// Replaces empty parts with `None`.
     #[must_use]
     pub fn without_empty_parts(self) -> Self {
@@ -285,12 +297,22 @@ fn unset_as_default<'de, D: Deserializer<'de>, T: DeserializeOwned + Default>(
     }
 }
 
-/// A derived implementation would also accept an array with the values of the fields.
-fn object<'de, D: Deserializer<'de>, T: DeserializeOwned>(
+/// Parses a part of a request. Unknown fields are ignored, unless the part would be empty without
+/// them: a misspelled name must not clear a contract.
+fn object<'de, D: Deserializer<'de>, T: DeserializeOwned + Default + PartialEq>(
     deserializer: D,
 ) -> Result<Option<T>, D::Error> {
-    let fields = Option::<Map<String, Value>>::deserialize(deserializer)?;
-    fields.map(T::deserialize).transpose().map_err(Error::custom)
+    let Some(fields) = Option::<Map<String, Value>>::deserialize(deserializer)? else {
+        return Ok(None);
+    };
+    let part = T::deserialize(&fields).map_err(Error::custom)?;
+    let unset = [Value::Null, json!(""), json!([]), json!({})];
+    match fields.iter().find(|it| !unset.contains(it.1)) {
+        Some((name, _)) if is_default(&part) => {
+            Err(Error::custom(format_args!("unknown field {name:?}")))
+        }
+        _ => Ok(Some(part)),
+    }
 }
 
 /// Converts numbers and booleans to strings, as Confluent's registry does.

@@ -385,9 +385,14 @@ impl<'a> Run<'a> {
             },
         };
         let load = |side: &str| -> Result<(String, String), CliError> {
+            let mut contract = Vec::new();
             let (label, definition) = match side.parse() {
                 Ok(version) => {
                     let found = self.client.version(subject, version)?;
+                    // A file has no contract, and would inherit that of the latest version.
+                    if sides.iter().all(|it| it.parse::<Version>().is_ok()) {
+                        contract = vec![("metadata", found.metadata), ("ruleSet", found.rule_set)];
+                    }
                     (format!("{subject} version {}", found.version), found.definition)
                 }
                 Err(_) => (side.to_owned(), format.read(Path::new(side), &self.client)?),
@@ -400,6 +405,9 @@ impl<'a> Run<'a> {
             for it in definition.references.iter().flatten() {
                 text += &format!("reference {}={}:{}\n", it.name, it.subject, it.version);
             }
+            text.extend(
+                contract.into_iter().filter_map(|(name, it)| Some(format!("{name} {:#}\n", it?))),
+            );
             Ok((label, text))
         };
         let ((from, old), (to, new)) = (load(&sides[0])?, load(&sides[1])?);

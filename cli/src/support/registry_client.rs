@@ -155,6 +155,9 @@ impl Definition {
 pub(crate) struct Registered {
     pub(crate) version: i32,
     pub(crate) id: i32,
+    pub(crate) metadata: Option<Value>,
+    #[serde(rename = "ruleSet")]
+    pub(crate) rule_set: Option<Value>,
     #[serde(flatten)]
     pub(crate) definition: Definition,
 }
@@ -341,6 +344,9 @@ impl RegistryClient {
         }
         let error: Value = serde_json::from_slice(&body).unwrap_or_default();
         let mut message = error["message"].as_str().map_or(status.to_string(), str::to_owned);
+        if status == 404 && error["error_code"].as_u64().is_none_or(|it| it == 404) {
+            message = format!("{message} at {}{path}; check {}", self.url, self.flag);
+        }
         if status == 401 && self.authorization.is_none() {
             message = format!("{message} Pass {0}-user or {0}-token-file.", self.flag);
         }
@@ -364,7 +370,8 @@ impl RegistryClient {
                 format!("/schemas/ids/{id}?subject={}&{QUALIFIED}", escape(subject))
             }
             SchemaId::Guid(guid) => {
-                format!("/schemas/guids/{}?{QUALIFIED}", uuid::Uuid::from_bytes(guid))
+                let guid = uuid::Uuid::from_bytes(guid);
+                format!("/schemas/guids/{guid}?subject={}&{QUALIFIED}", escape(subject))
             }
         })?)
     }

@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use service_http::{ApiError, Caller};
 
 use self::read::{Form, SchemaKey};
+pub use self::request::validate_body_size;
 use self::request::{Request, path_segments};
 use crate::Registry;
 use crate::error::{Result, unsupported};

@@ -1,6 +1,7 @@
 //! New versions, deletions and changes of modes. Each function validates a request against the
 //! state and returns the records that carry it out.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use schema_records::{Contract, Definition};
@@ -23,7 +24,16 @@ pub(crate) struct Change {
 pub(crate) fn require_writable(state: &State, scope: &str) -> Result<Mode> {
     match state.effective_mode(scope) {
         mode @ (Mode::Readwrite | Mode::Import) => Ok(mode),
-        mode => Err(error!(NOT_PERMITTED, "Changes are not permitted in mode {}.", json!(mode))),
+        mode => {
+            let scopes = [scope, &context_scope(scope), subject::GLOBAL_SCOPE];
+            let origin =
+                scopes.into_iter().find(|it| state.modes.get(*it) == Some(&mode)).unwrap_or(scope);
+            let mode = json!(mode);
+            Err(error!(
+                NOT_PERMITTED,
+                "Changes are not permitted, because /mode/{origin} is {mode}."
+            ))
+        }
     }
 }
 
@@ -49,16 +59,17 @@ pub(crate) fn add_version(
         },
     };
     let (context, guids) = (subject::split(subject).0, definition.guids());
-    // Otherwise a consumer that resolves the GUID could get the rules of another subject.
+    // Otherwise a consumer that resolves the GUID could get the schema of another subject.
     let contract = |it: &Definition| it.contract().ok().map(Contract::without_empty_parts);
-    if state
-        .with_guid(guids[0])
-        .next()
-        .is_some_and(|it| contract(&it.definition) != contract(&definition))
-    {
+    if state.with_guid(guids[0]).next().is_some_and(|it| {
+        let other = &it.definition;
+        other.text != definition.text
+            || other.references != definition.references
+            || contract(other) != contract(&definition)
+    }) {
         return Err(error!(
             NOT_PERMITTED,
-            "A schema with another contract has the same GUID. Add a metadata property."
+            "A different schema or contract has the same GUID. Add a metadata property."
         ));
     }
     let is_same =
@@ -88,7 +99,8 @@ pub(crate) fn add_version(
     }
     // The new version replaces soft-deleted versions of the same schema, unless a schema that
     // is still readable by its id depends on them.
-    let replaced = state.versions(subject, true).filter(|it| it.deleted && it.id == id);
+    let replaced =
+        state.versions(subject, true).filter(|it| it.deleted && it.id == id && it.guids == guids);
     let replaced = replaced.filter(|it| it.version < version && !state.is_referenced(it));
     records.extend(replaced.map(|it| it.tombstone()));
     let subject = subject.into();
@@ -193,8 +205,8 @@ fn reject_alias(state: &State, subject: &str) -> Result<()> {
     }
     Err(error!(
         NOT_PERMITTED,
-        "Subject '{subject}' is an alias. Delete its config to remove the alias, or delete its \
-         target by name."
+        "Subject '{subject}' is an alias. GET /config/{subject} names its target, and DELETE \
+         /config/{subject} removes the alias."
     ))
 }
 
@@ -238,6 +250,14 @@ pub(crate) fn set_mode(
                 NOT_PERMITTED,
                 "Cannot import because schemas exist; delete them or set force=true."
             ));
+        }
+        let subjects = BTreeSet::from_iter(existing.iter().map(|it| &it.subject));
+        for schema in &existing {
+            if let Some(referrer) =
+                state.referrers(schema, true).find(|it| !subjects.contains(&it.subject))
+            {
+                return Err(still_referenced(schema, referrer));
+            }
         }
         // CLEAR_SUBJECT alone would depend on DELETE_SUBJECT records that compaction can replace.
         records = state.removal(&existing);

@@ -8,7 +8,7 @@ use service_schemas::CompatibilityLevel;
 use crate::changes::{Change, require_writable};
 use crate::error::{INVALID_CONFIG, Result, error, invalid_rule, subject_not_found};
 use crate::record::{Config, Record};
-use crate::state::State;
+use crate::state::{State, Stored};
 use crate::subject;
 
 /// The stored name of the setting that `PUT /config` calls `compatibility`.
@@ -74,22 +74,39 @@ pub(crate) fn alias_target(scope: &str, update: &Config) -> Result<Option<String
     Ok(Some(target))
 }
 
+/// Fails if the ids that producers have got for `scope` would mean other schemas once it leads to
+/// `target`. Consumers resolve an id in the context of the subject.
+fn check_redirect(state: &State, scope: &str, target: &str) -> Result<()> {
+    let mut before = Vec::from_iter(state.alias_target(scope));
+    if before.is_empty() && target != scope {
+        before = [vec![scope.to_owned()], state.in_other_contexts(scope)].concat();
+    }
+    let context = subject::split(target).0;
+    let mut versions = before.iter().flat_map(|it| state.versions(it, true));
+    let differs = |old: &&Stored| {
+        state
+            .with_id(context, old.id)
+            .next()
+            .map_or(*old.subject == *scope, |it| it.definition != old.definition)
+    };
+    let Some(id) = versions.find(differs).map(|it| it.id) else { return Ok(()) };
+    Err(error!(
+        NOT_PERMITTED,
+        "Records of '{scope}' may have schema id {id}, which is not the same schema in context \
+         '{context}'. If no such records remain, set force=true."
+    ))
+}
+
 /// Applies `update`, a result of [`parse`], to the config of `scope`.
-pub(crate) fn set_config(state: &State, scope: &str, update: &Config) -> Result<Change> {
+pub(crate) fn set_config(
+    state: &State,
+    scope: &str,
+    update: &Config,
+    force: bool,
+) -> Result<Change> {
     require_writable(state, scope)?;
-    if let Some(target) = alias_target(scope, update)? {
-        // Consumers would resolve the ids in existing records in the target's context.
-        let context = subject::split(&target).0;
-        let mut versions = state.versions(scope, true);
-        if let Some(lost) = versions
-            .find(|own| !state.with_id(context, own.id).any(|it| it.definition == own.definition))
-        {
-            let id = lost.id;
-            return Err(error!(
-                NOT_PERMITTED,
-                "Subject '{scope}' has schema {id}, which has another id or none in context '{context}'."
-            ));
-        }
+    if update.contains_key("alias") && !force {
+        check_redirect(state, scope, alias_target(scope, update)?.as_deref().unwrap_or(scope))?;
     }
     let mut config = state.configs.get(scope).cloned().unwrap_or_default();
     config.extend(update.clone());
@@ -104,12 +121,15 @@ pub(crate) fn set_config(state: &State, scope: &str, update: &Config) -> Result<
     Ok(Change { records: record.into_iter().collect(), response: response.into() })
 }
 
-pub(crate) fn delete_config(state: &State, scope: &str) -> Result<Change> {
+pub(crate) fn delete_config(state: &State, scope: &str, force: bool) -> Result<Change> {
     let exists = state.configs.contains_key(scope);
     if !exists && !scope.is_empty() {
         return Err(subject_not_found(scope));
     }
     require_writable(state, scope)?;
+    if !force {
+        check_redirect(state, scope, scope)?;
+    }
     let record = exists.then(|| Record::Config { scope: scope.to_owned(), config: None });
     Ok(Change {
         records: record.into_iter().collect(),

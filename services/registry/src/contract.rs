@@ -113,7 +113,7 @@ fn inherit(
     };
     let merged = configured("defaultMetadata", "defaultRuleSet")?
         .merge(contract)
-        .merge(configured("overrideMetadata", "overrideRuleSet")?);
+        .override_with(configured("overrideMetadata", "overrideRuleSet")?);
     merged.validate().map_err(invalid_rule)?;
     Ok(merged)
 }

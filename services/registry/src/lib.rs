@@ -35,6 +35,7 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
+pub use crate::api::validate_body_size;
 use crate::changes::Change;
 use crate::error::{Result, error};
 use crate::record::Record;

@@ -209,7 +209,9 @@ impl Record {
             }
             Self::MaxIds(ids) => {
                 let value = json!({ "maxIds": ids }).to_string();
-                (r#"{"keytype":"NOOP","magic":0}"#.to_owned(), Some(value))
+                // Each context has its own key. Earlier releases wrote all contexts under one.
+                let contexts: String = ids.keys().map(|it| format!(":{it}:")).collect();
+                (scope_key("NOOP", &contexts), Some(value))
             }
         }
     }

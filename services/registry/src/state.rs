@@ -14,6 +14,8 @@ pub(crate) type Stored = Arc<SchemaVersion>;
 
 /// The memory of a version or a JSON object apart from its contents, roughly.
 const ENTRY_BYTES: usize = 640;
+/// The memory of an entry in an index apart from its names, roughly.
+const INDEX_BYTES: usize = 256;
 
 /// A version number in a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,7 +117,15 @@ impl State {
     }
 
     fn index(&mut self, schema: &Stored, is_present: bool) {
-        let bytes = ENTRY_BYTES + schema.subject.len() + schema.definition.size();
+        let references = schema
+            .definition
+            .references
+            .iter()
+            .map(|it| INDEX_BYTES + schema.subject.len() + it.subject.len());
+        let bytes = ENTRY_BYTES
+            + schema.subject.len()
+            + schema.definition.size()
+            + references.sum::<usize>();
         self.bytes = if is_present { self.bytes + bytes } else { self.bytes - bytes };
         let context = subject::split(&schema.subject).0;
         self.by_id.set((schema.id, context.to_owned()), schema, is_present);
@@ -244,21 +254,12 @@ impl State {
 
     /// The records that permanently delete `schemas`.
     pub(crate) fn removal(&self, schemas: &[&Stored]) -> Vec<Record> {
-        let mut records: Vec<_> = schemas.iter().map(|it| it.tombstone()).collect();
-        let mut max_ids: BTreeMap<_, _> = schemas
-            .iter()
-            .map(|it| (subject::split(&it.subject).0, it.id))
-            .filter(|(context, id)| self.max_id(context) == *id)
-            .map(|(context, id)| (context.to_owned(), id))
-            .collect();
-        if !max_ids.is_empty() {
-            // The record replaces its predecessor, so it repeats the entries that are still needed.
-            let unused =
-                self.max_ids.iter().filter(|it| self.with_id(it.0, *it.1).next().is_none());
-            max_ids.extend(unused.map(|(context, id)| (context.clone(), *id)));
-            records.insert(0, Record::MaxIds(max_ids));
-        }
-        records
+        let ids = schemas.iter().map(|it| (subject::split(&it.subject).0, it.id));
+        let highest = BTreeSet::from_iter(ids.filter(|(context, id)| self.max_id(context) == *id));
+        let kept = highest
+            .into_iter()
+            .map(|(context, id)| Record::MaxIds([(context.to_owned(), id)].into()));
+        kept.chain(schemas.iter().map(|it| it.tombstone())).collect()
     }
 
     /// The config of `scope`, or else of its context or of the global scope. Only the compatibility

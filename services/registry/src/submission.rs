@@ -186,6 +186,12 @@ impl Submission {
             return Ok(None);
         }
         let latest = store.state().versions(subject, false).next_back().cloned();
+        if latest.is_none() && !self.has_schema() {
+            return Err(error!(
+                INVALID_SCHEMA,
+                "The schema is empty, and the subject has no version."
+            ));
+        }
         let previous = latest.as_ref().filter(|_| id.is_none() && !self.has_schema());
         let mut candidate = self.parse(store, previous.map(|it| &*it.definition))?;
         let is_rollback = self.request.version == Some(-1);
@@ -206,10 +212,13 @@ impl Submission {
         }
         let is_import = require_writable(&store.state(), subject)? == Mode::Import;
         if is_import != id.is_some() {
-            return Err(error!(
-                NOT_PERMITTED,
-                "A request must have an id if and only if subject '{subject}' is in IMPORT mode."
-            ));
+            let reason = if is_import {
+                "is in IMPORT mode, so a request needs an id; if 'corelog schema import' was \
+                 interrupted, run it again"
+            } else {
+                "is not in IMPORT mode, so a request cannot have an id"
+            };
+            return Err(error!(NOT_PERMITTED, "Subject '{subject}' {reason}."));
         }
         if !is_import {
             self.prepare_new_version(store, &mut candidate)?;

@@ -103,7 +103,7 @@ def run(task):
     try:
         return {"result": actions[task["action"]](task)}
     except Exception as error:
-        return {"error": f"{type(error).__name__}: {error}"}
+        return {"error": f"{type(error).__name__}: {error.__cause__ or error}"}
 
 
 json.dump([run(task) for task in job["tasks"]], sys.stdout)

@@ -30,6 +30,7 @@ fn malformed_contracts_are_rejected() {
     let valid = json!([{ "name": "r", "type": "CEL" }]);
     for (contract, code) in [
         (json!({ "metadata": [] }), 400),
+        (json!({ "ruleSet": { "domainrules": valid } }), 400),
         (json!({ "metadata": { "properties": ["x"] } }), 400),
         (json!({ "metadata": { "properties": { "a": null } } }), 400),
         (json!({ "metadata": { "tags": { "a": "b" } } }), 400),
@@ -104,10 +105,15 @@ fn guids_are_confluents_and_those_of_earlier_releases_still_resolve() {
         return;
     }
     let (fixture, registry) = start("contracts-guids", "");
+    let short = with(json!({ "schema": "\"long\"" }), &rule(&json!({})));
     let malformed = with(avro(&[]), &rule(&json!({ "mode": "WRITTEN" })));
     seed_topic(
         &fixture.plan,
-        &[schema_record("old", 1, &described_int()), schema_record("s", 2, &malformed)],
+        &[
+            schema_record("old", 1, &described_int()),
+            schema_record("s", 2, &malformed),
+            schema_record("short", 3, &short),
+        ],
     );
     let found = registry.get(&format!("/schemas/guids/{LEGACY_GUID}"));
     assert_eq!(found["guid"], "04bf90ee-86a9-05c9-301a-a13beba056eb");
@@ -116,6 +122,11 @@ fn guids_are_confluents_and_those_of_earlier_releases_still_resolve() {
     assert_eq!(added["guid"], "7aa8257b-3a59-edb3-a243-9e7aa87dfb26");
     let colliding = with(described_int(), &property("ab", ""));
     assert_eq!(registry.code("POST /subjects/other/versions", &colliding), 42205);
+
+    // Only the deleted version has the GUID of the rule without its defaults.
+    registry.delete("/subjects/short");
+    assert_eq!(registry.register("short", &short), 3);
+    assert_eq!(registry.get("/subjects/short/versions?deleted=true"), json!([1, 2]));
 
     // A malformed contract stays readable, but a new version must replace it.
     assert_eq!(registry.code("GET /schemas/ids/2", NONE), 200);

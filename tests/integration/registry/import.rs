@@ -64,8 +64,14 @@ fn an_import_copies_everything_and_a_second_run_copies_the_changes() {
     assert_eq!(import(""), 0);
     assert_eq!(target.code("GET /mode/order", NONE), 40409);
     source.register("order", &avro(&["f"]));
+    source.delete("/config/order");
+    source.delete("/mode/:.team:list");
     source.ok("PUT /mode", &json!({ "mode": "READONLY" }));
-    assert_eq!(import(""), 1);
+    assert_eq!(import(""), 4);
+    assert_eq!(
+        ["config/order", "mode/:.team:list"].map(|it| target.code(&format!("GET /{it}"), NONE)),
+        [40408, 40409]
+    );
     assert_eq!(contents(&target), contents(&source));
     assert_eq!(target.register("order", &avro(&["g"])), 7);
     old.finish();

@@ -98,8 +98,13 @@ fn every_query_parameter_changes_a_response_or_is_rejected() {
         for parameter in parameters.iter().filter(|it| !is_redundant(path, it)) {
             let (query, body) =
                 (format!("{parameter}={}", value_of(parameter)), body_for(path, parameter));
-            if *parameter == "normalize" {
+            if *parameter == "normalize" && !path.ends_with("/versions") {
                 registry.ok(&format!("POST /subjects/:.{context}:missing/versions?{query}"), &body);
+            }
+            // An existing version would be found with and without normalization.
+            if *parameter == "normalize" && path.ends_with("/versions") {
+                assert_ne!(call("a", "", &body)["schema"], call("b", &query, &body)["schema"]);
+                continue;
             }
             let is_handled = SUBJECTS.iter().any(|subject| {
                 // The first call makes the change, if any, so that only the parameter is compared.

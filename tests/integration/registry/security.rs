@@ -125,10 +125,21 @@ fn callers_are_authenticated_authorized_and_audited() {
     referring["references"] = json!([{ "name": "Order", "subject": "secret", "version": 1 }]);
     admin.ok("PUT /config/orders-alias", &json!({ "alias": "secret" }));
     allow(&fixture, "alice", &["alter"], &["--topic", "/subjects/orders-alias"]);
-    allow(&fixture, "alice", &["write"], &["--topic", "/subjects/write-only"]);
+    admin.ok(
+        "PUT /config/write-only",
+        &json!({ "overrideMetadata": { "properties": { "k": "secret" } } }),
+    );
+    allow(&fixture, "alice", &["delete", "write"], &["--topic", "/subjects/write-only"]);
     eventually("the new ACLs", || {
         alice.code("POST /subjects/write-only/versions", &avro(&[])) == 200
     });
+    alice.delete("/subjects/write-only");
+    alice.delete("/subjects/write-only?permanent=true");
+    assert_eq!(alice.ok("POST /subjects/write-only/versions", &avro(&[])).get("metadata"), None);
+    assert_eq!(
+        admin.get("/subjects/write-only/versions/1")["metadata"]["properties"]["k"],
+        "secret"
+    );
     let denied = [
         ("GET /subjects/orders-alias/versions/1", NONE),
         ("GET /schemas/ids/1?subject=orders-alias", NONE),

@@ -23,7 +23,10 @@ fn defaults_and_overrides_are_merged_into_new_versions() {
     for _ in 0..2 {
         assert_eq!(registry.register("s", &avro(&[])), 2);
     }
-    let own = with(property("b", "own"), &json!({ "ruleSet": rules("own") }));
+    let own = with(
+        property("b", "own"),
+        &json!({ "ruleSet": with(rules("own"), &json!({ "enableAt": "NONE" })) }),
+    );
     let added = registry.ok("POST /subjects/s/versions", &own);
     assert_eq!(added["metadata"]["properties"], json!({ "a": "default", "b": "own" }));
     assert_eq!(added["ruleSet"], registry.get("/config")["overrideRuleSet"]);
@@ -81,7 +84,11 @@ fn an_alias_redirects_everything_but_deletions() {
     assert_eq!(registry.code("DELETE /subjects/a", NONE), 42205);
     assert_eq!(registry.code("PUT /config/own", &alias), 42205);
     assert_eq!(registry.code("PUT /config", &alias), 42203);
-    registry.ok("PUT /config/a", &json!({ "alias": "" }));
+    registry.ok("PUT /config/chain", &json!({ "alias": "a" }));
+    assert_eq!(registry.code("POST /subjects/chain/versions", &avro(&[])), 42208);
+    // Without the alias, id 1 would mean the schema of `own`.
+    assert_eq!(registry.code("DELETE /config/a", NONE), 42205);
+    registry.ok("PUT /config/a?force=true", &json!({ "alias": "" }));
     assert_eq!(registry.code("GET /subjects/a/versions", NONE), 40401);
     fixture.finish();
 }

@@ -40,7 +40,7 @@ continue after an interruption.
 
 Exit codes:
   0  everything was copied, or can be copied
-  1  a registry is unreachable or denies access
+  1  an address is wrong, or a registry is unreachable or denies access
   2  the arguments are invalid
   3  the lines that start with 'not copied' name what is missing
 
@@ -92,6 +92,14 @@ pub(super) fn run(args: ImportArgs, out: &mut dyn Write) -> Result<ExitCode, Cli
         let message = format!("cannot read {} in the target: {error}", describe(scope));
         return Err(RegistryError::Response(message).into());
     }
+    if let Some((scope, _)) =
+        target.modes.iter().find(|it| split(it.0).1.is_empty() && it.1 == "READONLY_OVERRIDE")
+    {
+        return Err(CliError::Unfinished(format!(
+            "{} of the target is in mode READONLY_OVERRIDE",
+            describe(scope)
+        )));
+    }
     target.versions.retain(|key, _| split(&key.0).1 != PLACEHOLDER);
     let mut import =
         Import { run, source: &source, target, dry_run: args.dry_run, changes: 0, problems: 0 };
@@ -110,7 +118,10 @@ pub(super) fn run(args: ImportArgs, out: &mut dyn Write) -> Result<ExitCode, Cli
     }
     import.copy().inspect_err(|_| {
         if !args.dry_run {
-            eprintln!("The import stopped, and subjects may be in IMPORT mode. Run it again.");
+            _ = writeln!(
+                std::io::stderr(),
+                "The import stopped, and subjects may be in IMPORT mode. Run it again."
+            );
         }
     })?;
     Ok(if import.problems == 0 { ExitCode::SUCCESS } else { INCOMPLETE.into() })
@@ -147,6 +158,7 @@ impl<'a> Import<'a> {
             }
         }
         self.reserve_ids()?;
+        self.report_extras()?;
 
         // Settings must not change for the subjects that the target has independently.
         let imported: BTreeSet<_> = copied.iter().map(|it| &it.0).collect();
@@ -166,8 +178,25 @@ impl<'a> Import<'a> {
         self.run.print(
             &json!({ "status": "summary", "dry_run": dry_run, "source_versions": total,
                 "target_versions": count, "changes": changes, "not_copied": problems }),
-            &format!("The target {verb} {count} of {total} versions. Changes: {changes}. Not copied: {problems}."),
+            &format!("The target {verb} {count} of the {total} versions that were read. Changes: {changes}. Not copied: {problems}."),
         )
+    }
+
+    /// Names what only the target has. The source may have removed it since an earlier run.
+    fn report_extras(&mut self) -> Result<(), CliError> {
+        let versions = self
+            .target
+            .versions
+            .iter()
+            .filter(|(key, it)| !it.value.deleted && !self.source.versions.contains_key(key));
+        let aliases =
+            self.target.configs.iter().filter(|(scope, it)| {
+                it.contains_key("alias") && !self.source.scopes.contains(*scope)
+            });
+        let items = versions
+            .map(|(key, _)| format!("{:?} version {}", key.0, key.1))
+            .chain(aliases.map(|it| format!("alias {:?}", it.0)));
+        Vec::from_iter(items).iter().try_for_each(|it| self.report("only in the target", it, None))
     }
 
     /// Returns the versions that the target has afterwards.
@@ -218,10 +247,26 @@ impl<'a> Import<'a> {
     /// Existing records may carry the ids of schemas that were removed or not copied. If the target
     /// assigned them again, consumers would decode those records with the wrong schema.
     fn reserve_ids(&mut self) -> Result<(), CliError> {
-        for (scope, id) in &self.source.max_ids {
-            if self.target.max_ids.get(scope) < Some(id) {
+        let source = self.source;
+        let contexts = source
+            .scopes
+            .iter()
+            .filter(|it| split(it).1.is_empty() && !["", GLOBAL_SCOPE].contains(&it.as_str()));
+        for scope in contexts.filter(|it| !source.max_ids.contains_key(*it)) {
+            let reason = "it has no schemas, so the source cannot report it; its ids may be reused";
+            self.report(
+                "skipped",
+                &format!("the highest id of {}", describe(scope)),
+                Some(&reason),
+            )?;
+        }
+        for (scope, id) in &source.max_ids {
+            let item = format!("the highest id of {} ({id})", describe(scope));
+            if *id > plan::ID_MAX {
+                self.problem(&item, Obstacle::IdTooHigh)?;
+            } else if self.target.max_ids.get(scope) < Some(id) {
                 let subject = format!("{scope}{PLACEHOLDER}");
-                self.change(&format!("the highest id of {} ({id})", describe(scope)), |it| {
+                self.change(&item, |it| {
                     // No record can be decoded with an empty union.
                     let result = it.register(&subject, &json!({ "schema": "[]", "id": id }));
                     result.and(it.remove(&subject))
@@ -246,17 +291,26 @@ impl<'a> Import<'a> {
         self.set_mode(subject, None)
     }
 
+    /// Whether a setting that is missing for `scope` is known not to exist in the source.
+    fn is_complete(&self, scope: &str) -> bool {
+        self.source.unreadable.iter().all(|it| it.0 != scope)
+    }
+
     fn copy_config(&mut self, scope: &str, is_shared: bool) -> Result<(), CliError> {
         let configs = &self.source.configs;
-        let Some(mut config) = configs.get(scope).cloned() else { return Ok(()) };
+        let mut config = configs.get(scope).cloned().unwrap_or_default();
         // Corelog would inherit this setting, but Confluent's registry does not.
         let normalizes =
             |it: &str| configs.get(it).and_then(|it| it.get("normalize")) == Some(&json!(true));
-        if normalizes(&context_scope(scope)) || normalizes(GLOBAL_SCOPE) {
+        if !config.is_empty() && (normalizes(&context_scope(scope)) || normalizes(GLOBAL_SCOPE)) {
             config.entry("normalize").or_insert(false.into());
         }
         // The target reports inherited values too, which this import may be about to change.
         let current = self.target.configs.get(scope).cloned().unwrap_or_default();
+        if !is_shared && self.is_complete(scope) {
+            // `null` removes what the source no longer has.
+            current.keys().for_each(|name| _ = config.entry(name).or_insert(Value::Null));
+        }
         let inherits = |name: &String| {
             let of = |it: &Snapshot, parent: &str| it.configs.get(parent)?.get(name).cloned();
             [&context_scope(scope), GLOBAL_SCOPE].iter().any(|it| {
@@ -310,8 +364,16 @@ impl<'a> Import<'a> {
                 return Ok(());
             }
         }
-        if is_subject && !is_shared && !self.dry_run {
-            self.set_mode(scope, before.filter(|it| *it != IMPORT))?;
+        let before = before.filter(|it| *it != IMPORT);
+        if !is_subject || is_shared {
+            return Ok(());
+        }
+        if before.is_some() && !self.source.modes.contains_key(scope) && self.is_complete(scope) {
+            self.change(&format!("the removal of the mode of {scope:?}"), |it| {
+                it.set_mode(scope, None)
+            })?;
+        } else if !self.dry_run {
+            self.set_mode(scope, before)?;
         }
         Ok(())
     }

@@ -249,6 +249,10 @@ impl Request {
             let readable = |it: &&Stored| self.allows(Operation::Read, &it.subject);
             let preferred = match key {
                 SchemaKey::Id(id) if !hint.is_empty() => state.latest_with_id(&hint, id),
+                // The same references can lead to different schemas in two contexts.
+                SchemaKey::Guid(guid) if !hint.is_empty() => {
+                    state.with_guid(guid).find(|it| *it.subject == *hint)
+                }
                 _ => None,
             };
             preferred

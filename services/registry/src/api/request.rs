@@ -73,6 +73,17 @@ fn count_values(json: &[u8]) -> usize {
     count
 }
 
+/// Checks the JSON text of a request.
+///
+/// # Errors
+/// It has more values than the registry accepts.
+pub fn validate_body_size(body: &[u8]) -> Result<()> {
+    if count_values(body) > MAX_BODY_VALUES {
+        return Err(error!(TOO_LARGE, "The body has more than {MAX_BODY_VALUES} JSON values."));
+    }
+    Ok(())
+}
+
 impl Request {
     pub(super) async fn new(
         registry: Arc<Registry>,
@@ -146,6 +157,12 @@ impl Request {
             return Ok(subject);
         };
         self.permissions.require(operation, &subject::resource(&target))?;
+        if self.registry.store.state().alias_target(&target).is_some() {
+            return Err(error!(
+                INVALID_SUBJECT,
+                "'{subject}' is an alias of '{target}', which is an alias too."
+            ));
+        }
         Ok(target)
     }
 
@@ -200,9 +217,7 @@ impl Request {
                 format_args!("Set Content-Type: {}", super::MEDIA_TYPE),
             ));
         }
-        if count_values(&self.body) > MAX_BODY_VALUES {
-            return Err(error!(TOO_LARGE, "The body has more than {MAX_BODY_VALUES} JSON values."));
-        }
+        validate_body_size(&self.body)?;
         serde_json::from_slice(&self.body)
             .map_err(|cause| ApiError::new(400, format_args!("Invalid request body: {cause}")))
     }

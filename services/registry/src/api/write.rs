@@ -9,8 +9,9 @@ use tokio::time::Instant;
 use super::request::{Request, parse_version};
 use crate::changes::{self, Change};
 use crate::error::{Result, error};
-use crate::record::Config;
+use crate::record::{Config, Record};
 use crate::state::State;
+use crate::store::Store;
 use crate::subject::{self, REGISTRY_RESOURCE};
 use crate::submission::{SchemaRequest, Submission};
 use crate::{Audit, config};
@@ -19,7 +20,16 @@ impl Request {
     pub(super) async fn register(&self, subject: &str) -> Result<Value> {
         let submission = self.submission(Operation::Write, subject).await?;
         let audit = self.audit("register schema", &submission.subject);
-        self.registry.write(audit, move |store, parsing| submission.register(store, parsing)).await
+        let may_read = self.allows(Operation::Read, &submission.subject);
+        let mut response = self
+            .registry
+            .write(audit, move |store, parsing| submission.register(store, parsing))
+            .await?;
+        // The contract may be inherited, and have sensitive properties.
+        if let Some(fields) = response.as_object_mut().filter(|_| !may_read) {
+            fields.retain(|name, _| name != "metadata" && name != "ruleSet");
+        }
+        Ok(response)
     }
 
     pub(super) async fn lookup(&self, subject: &str) -> Result<Value> {
@@ -91,21 +101,22 @@ impl Request {
 
     pub(super) async fn set_config(&self, scope: &str) -> Result<Value> {
         let scope = self.authorize(Operation::Alter, scope)?;
-        let update = config::parse(self.json()?)?;
+        let (update, force) = (config::parse(self.json()?)?, self.flag("force"));
         // An alias redirects the registrations of other users, who may have more permissions.
         if let Some(target) = config::alias_target(&scope, &update)? {
             self.permissions.require(Operation::Alter, &subject::resource(&target))?;
         }
-        self.change("set config", scope, move |state, it| config::set_config(state, it, &update))
-            .await
+        self.change("set config", scope, move |state, it| {
+            config::set_config(state, it, &update, force)
+        })
+        .await
     }
 
     pub(super) async fn delete_config(&self, scope: &str) -> Result<Value> {
-        self.change(
-            "delete config",
-            self.authorize(Operation::Alter, scope)?,
-            config::delete_config,
-        )
+        let (scope, force) = (self.authorize(Operation::Alter, scope)?, self.flag("force"));
+        self.change("delete config", scope, move |state, it| {
+            config::delete_config(state, it, force)
+        })
         .await
     }
 
@@ -144,7 +155,14 @@ impl Request {
         plan: impl Fn(&State, &str) -> Result<Change> + Send + Sync + 'static,
     ) -> Result<Value> {
         let audit = self.audit(action, &subject);
-        self.registry.write(audit, move |store, _| plan(&store.state(), &subject).map(Some)).await
+        let may_alter = self.allows(Operation::Alter, &subject);
+        let plan = move |store: &Store, _| {
+            let mut change = plan(&store.state(), &subject)?;
+            // A deletion must not lift the rules that an administrator has set for the subject.
+            change.records.retain(|it| may_alter || !matches!(it, Record::Config { .. }));
+            Ok(Some(change))
+        };
+        self.registry.write(audit, plan).await
     }
 
     fn audit(&self, action: &'static str, subject: &str) -> Audit {

@@ -9,14 +9,25 @@ use service_schemas::{Reference, Schema};
 
 use super::snapshot::{Snapshot, Version, VersionKey};
 
+/// The highest id to copy. The highest id of a context never decreases.
+pub(super) const ID_MAX: i32 = i32::MAX - 1_000_000;
+const REMEDY: &str = "; if no record was written with the target's schema, remove that with \
+                      'corelog schema delete --permanent'";
+
 /// Why a version cannot be copied.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Obstacle {
-    #[error("the target has a subject of this name with other versions, or an alias")]
+    #[error("the subject is an alias in the target")]
+    Alias,
+    #[error("it would leave the target almost no ids to assign")]
+    IdTooHigh,
+    #[error("{0}")]
+    Body(service_http::ApiError),
+    #[error("the target has a subject of this name with other versions{REMEDY}")]
     SubjectDiffers,
-    #[error("in the target, its id belongs to another schema, in subject {0:?}")]
+    #[error("in the target, its id belongs to another schema, in subject {0:?}{REMEDY}")]
     IdInUse(String),
-    #[error("it is deleted in the target")]
+    #[error("it is soft-deleted in the target{REMEDY}")]
     Deleted,
     #[error("it references version {1} of {0:?}, which is missing or was not copied")]
     Reference(String, i32),
@@ -66,7 +77,11 @@ pub(super) fn plan<'a>(source: &'a Snapshot, target: &Snapshot) -> Vec<Step<'a>>
         steps.push(Step { key, version, outcome });
     }
     // Versions must not be mixed into an unrelated subject that has the same name.
-    let related: BTreeSet<_> = equal.iter().map(|it| &it.0).collect();
+    let ids = BTreeSet::from_iter(target.versions.iter().map(|(key, it)| (&key.0, it.value.id)));
+    let related = steps
+        .iter()
+        .filter(|it| it.outcome.is_ok() && ids.contains(&(&it.key.0, it.version.value.id)));
+    let related = BTreeSet::from_iter(related.map(|it| &it.key.0));
     let differs = |it: &&VersionKey| {
         !related.contains(&it.0) || source.versions.contains_key(it) && !equal.contains(it)
     };
@@ -74,7 +89,7 @@ pub(super) fn plan<'a>(source: &'a Snapshot, target: &Snapshot) -> Vec<Step<'a>>
     for Step { key, version, outcome } in &mut steps {
         let is_alias = target.configs.get(&key.0).is_some_and(|it| it.contains_key("alias"));
         if (is_alias || unrelated.contains(&key.0)) && !equal.contains(key) {
-            *outcome = Err(Obstacle::SubjectDiffers);
+            *outcome = Err(if is_alias { Obstacle::Alias } else { Obstacle::SubjectDiffers });
         } else if !version.value.deleted
             && target.versions.get(key).is_some_and(|it| it.value.deleted)
         {
@@ -103,6 +118,10 @@ fn dependency_order(source: &Snapshot) -> Vec<&VersionKey> {
 
 /// Validates and prints a definition as Corelog's registry does.
 fn stored_form(source: &Snapshot, value: &SchemaValue) -> Result<Definition, Obstacle> {
+    if value.id > ID_MAX {
+        return Err(Obstacle::IdTooHigh);
+    }
+    service_registry::validate_body_size(&serde_json::to_vec(value)?).map_err(Obstacle::Body)?;
     let mut stored = value.clone();
     let definition = &mut stored.definition;
     let contract = definition.contract()?;

@@ -1,9 +1,13 @@
 //! Reads the contents of a registry through its REST API.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::{Write, stderr};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
+use std::time::Duration;
 
 use schema_records::SchemaValue;
-use schema_records::subject::{GLOBAL_SCOPE, context_scope, qualify};
+use schema_records::subject::{DEFAULT_CONTEXT, GLOBAL_SCOPE, context_scope, qualify};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
@@ -15,8 +19,12 @@ use crate::support::registry_client::{RegistryClient, RegistryError, escape};
 const MAX_BYTES: usize = 2 << 30;
 /// The memory of a list item or a version apart from its text, roughly.
 const ENTRY_BYTES: usize = 256;
-/// Pages of `GET /schemas` with this many schemas of 1 MiB are within the registry's limit.
-const SCHEMAS_PER_PAGE: usize = 15;
+/// The memory of a parsed JSON value as a multiple of its text, at worst.
+const TREE_FACTOR: usize = 100;
+/// The subjects that are read at the same time.
+const READERS: usize = 8;
+/// The pauses before a failed request is repeated, in milliseconds.
+const RETRY_BACKOFF_MS: [u64; 4] = [100, 400, 1_600, 6_400];
 
 /// A subject and a version number.
 pub(super) type VersionKey = (String, i32);
@@ -45,7 +53,8 @@ pub(super) struct Snapshot {
 
 struct Reader<'a> {
     client: &'a RegistryClient,
-    bytes: usize,
+    /// What all readers of the registry have received.
+    bytes: &'a AtomicUsize,
     snapshot: Snapshot,
 }
 
@@ -55,27 +64,47 @@ pub(super) fn read(
     client: &RegistryClient,
     mut scopes: BTreeSet<String>,
 ) -> Result<Snapshot, RegistryError> {
-    let mut reader = Reader { client, bytes: 0, snapshot: Snapshot::default() };
+    let bytes = &AtomicUsize::new(0);
+    let mut reader = Reader { client, bytes, snapshot: Snapshot::default() };
+    // Not repeated, so that a wrong address fails at once.
+    client.get::<Vec<String>>("/subjects?limit=1")?;
     let subjects = BTreeSet::<String>::from_iter(reader.list("/subjects?deleted=true")?);
-    let contexts: Vec<String> = optional(client.get("/contexts"))?.unwrap_or_default();
+    let contexts: Vec<String> = optional(get(client, "/contexts"))?.unwrap_or_default();
     scopes.extend(contexts.iter().map(|it| qualify(it, "")));
     scopes.extend(subjects.iter().flat_map(|it| [it.clone(), context_scope(it)]));
     scopes.extend([String::new(), GLOBAL_SCOPE.to_owned()]);
     scopes.extend(reader.aliases()?);
-    for (done, scope) in (1..).zip(&scopes) {
-        let mut result = reader.read_settings(scope);
-        if subjects.contains(scope) {
-            result = result.and(reader.read_versions(scope));
-        }
-        match result {
-            Err(error @ RegistryError::Rejected { .. }) => {
-                reader.snapshot.unreadable.push((scope.clone(), error.to_string()))
+    // Under another spelling, a subject would not be compared with that of the target.
+    if let Some(name) = scopes.iter().find(|it| qualify(DEFAULT_CONTEXT, it) != **it) {
+        return Err(RegistryError::Response(format!("the name {name:?} is not in canonical form")));
+    }
+    let (queue, next) = (Vec::from_iter(&scopes), AtomicUsize::new(0));
+    let read_part = || {
+        let mut reader = Reader { client, bytes, snapshot: Snapshot::default() };
+        loop {
+            let position = next.fetch_add(1, Ordering::Relaxed);
+            let Some(scope) = queue.get(position) else { return Ok(reader.snapshot) };
+            if position > 0 && position.is_multiple_of(500) {
+                _ = writeln!(
+                    stderr(),
+                    "reading {}: {position} of {} subjects",
+                    client.url(),
+                    queue.len()
+                );
             }
-            result => result?,
+            reader.read_scope(scope, subjects.contains(*scope))?;
         }
-        if done % 100 == 0 {
-            eprintln!("reading {}: {done} of {} subjects and contexts", client.url(), scopes.len());
-        }
+    };
+    let parts = thread::scope(|threads| {
+        [(); READERS]
+            .map(|()| threads.spawn(read_part))
+            .map(|it| it.join().expect("a reader does not panic"))
+    });
+    for part in parts.into_iter().collect::<Result<Vec<_>, RegistryError>>()? {
+        reader.snapshot.versions.extend(part.versions);
+        reader.snapshot.configs.extend(part.configs);
+        reader.snapshot.modes.extend(part.modes);
+        reader.snapshot.unreadable.extend(part.unreadable);
     }
     reader.read_max_ids()?;
     Ok(Snapshot { scopes, ..reader.snapshot })
@@ -91,10 +120,60 @@ pub(super) fn optional<T>(result: Result<T, RegistryError>) -> Result<Option<T>,
     }
 }
 
+/// Repeats a request after an error that may be temporary.
+#[expect(clippy::disallowed_methods, reason = "this command runs no shard")]
+fn get<T: DeserializeOwned>(client: &RegistryClient, path: &str) -> Result<T, RegistryError> {
+    for pause in RETRY_BACKOFF_MS {
+        match client.get(path) {
+            Err(RegistryError::Unreachable { .. }) => {}
+            Err(error)
+                if matches!(
+                    error.code(),
+                    Some(429 | 502..=504 | 42900..=42999 | 50001..=50499)
+                ) => {}
+            result => return result,
+        }
+        thread::sleep(Duration::from_millis(pause));
+    }
+    client.get(path)
+}
+
 impl Reader<'_> {
-    fn charge(&mut self, bytes: usize) -> Result<(), RegistryError> {
-        self.bytes += ENTRY_BYTES + bytes;
-        if self.bytes > MAX_BYTES {
+    fn read_scope(&mut self, scope: &str, has_versions: bool) -> Result<(), RegistryError> {
+        let mut result = self.read_settings(scope);
+        if has_versions {
+            result = result.and(self.read_versions(scope));
+        }
+        let Err(error @ RegistryError::Rejected { .. }) = result else { return result };
+        self.charge(error.to_string().len())?;
+        self.snapshot.unreadable.push((scope.to_owned(), error.to_string()));
+        Ok(())
+    }
+
+    /// Lists `GET /schemas?{query}`. Corelog rejects a page of over 16 MiB, which 15 schemas never are.
+    fn schemas<T: DeserializeOwned>(&mut self, query: &str) -> Result<Vec<T>, RegistryError> {
+        match self.list(&format!("/schemas?{query}&deleted=true&limit=1000")) {
+            Err(error) if error.code() == Some(42209) => {
+                self.list(&format!("/schemas?{query}&deleted=true&limit=15"))
+            }
+            result => result,
+        }
+    }
+
+    /// The GUID under which an earlier release of Corelog stored `version`, if the registry has that.
+    fn legacy_guid(&self, version: &Version) -> Result<Option<String>, RegistryError> {
+        let (stored, mut printed) = (&version.value.definition, version.value.definition.clone());
+        printed.set_contract(&stored.contract().unwrap_or_default());
+        let [_, legacy] = stored.guids();
+        if printed.guids().contains(&legacy) {
+            return Ok(None);
+        }
+        Ok(optional(get::<Value>(self.client, &format!("/schemas/guids/{legacy}")))?
+            .map(|_| legacy.to_string()))
+    }
+
+    fn charge(&self, bytes: usize) -> Result<(), RegistryError> {
+        if self.bytes.fetch_add(ENTRY_BYTES + bytes, Ordering::Relaxed) + bytes > MAX_BYTES {
             return Err(RegistryError::Response(format!("more than {MAX_BYTES} bytes in all")));
         }
         Ok(())
@@ -105,7 +184,7 @@ impl Reader<'_> {
         let mut items = BTreeSet::new();
         loop {
             let offset = items.len();
-            for item in self.client.get::<Vec<Value>>(&format!("{path}&offset={offset}"))? {
+            for item in get::<Vec<Value>>(self.client, &format!("{path}&offset={offset}"))? {
                 let item = item.to_string();
                 self.charge(item.len())?;
                 items.insert(item);
@@ -123,18 +202,18 @@ impl Reader<'_> {
         struct Listed {
             aliases: Option<Vec<String>>,
         }
-        let path = format!(
-            "/schemas?subjectPrefix=:*:&aliases=true&latestOnly=true&deleted=true&limit={SCHEMAS_PER_PAGE}"
-        );
-        let listed: Vec<Listed> = optional(self.list(&path))?.unwrap_or_default();
+        let query = "subjectPrefix=:*:&aliases=true&latestOnly=true";
+        let listed: Vec<Listed> = optional(self.schemas(query))?.unwrap_or_default();
         Ok(listed.into_iter().filter_map(|it| it.aliases).flatten().collect())
     }
 
     fn read_settings(&mut self, scope: &str) -> Result<(), RegistryError> {
-        let config: Option<Value> = optional(self.client.get(&setting_path("config", scope)))?;
+        let config: Option<Value> = optional(get(self.client, &setting_path("config", scope)))?;
         let mode: Value =
-            optional(self.client.get(&setting_path("mode", scope)))?.unwrap_or_default();
-        self.charge(config.iter().chain([&mode]).map(|it| it.to_string().len()).sum())?;
+            optional(get(self.client, &setting_path("mode", scope)))?.unwrap_or_default();
+        self.charge(
+            config.iter().chain([&mode]).map(|it| TREE_FACTOR * it.to_string().len()).sum(),
+        )?;
         if let Some(Value::Object(mut config)) = config {
             config.retain(|_, value| !value.is_null() && *value != "");
             self.snapshot.configs.insert(scope.to_owned(), config);
@@ -148,12 +227,11 @@ impl Reader<'_> {
     fn read_versions(&mut self, subject: &str) -> Result<(), RegistryError> {
         // For an alias, the paths under `/subjects` return the versions of its target.
         if self.snapshot.configs.get(subject).is_some_and(|it| it.contains_key("alias")) {
-            let path = format!(
-                "/schemas?subjectPrefix={}&deleted=true&limit={SCHEMAS_PER_PAGE}",
-                escape(subject)
-            );
-            let own =
-                self.list::<Version>(&path)?.into_iter().filter(|it| it.value.subject == subject);
+            let query = format!("subjectPrefix={}", escape(subject));
+            let own = self
+                .schemas::<Version>(&query)?
+                .into_iter()
+                .filter(|it| it.value.subject == subject);
             self.snapshot
                 .versions
                 .extend(own.map(|it| ((subject.to_owned(), it.value.version), it)));
@@ -165,12 +243,14 @@ impl Reader<'_> {
         let live = optional(self.list(&format!("{path}?deleted=false")))?;
         let live = BTreeSet::<i32>::from_iter(live.unwrap_or_default());
         for number in all {
-            let reason = match self.client.get::<Version>(&format!("{path}/{number}?deleted=true"))
+            let reason = match get::<Version>(self.client, &format!("{path}/{number}?deleted=true"))
             {
                 Ok(mut version)
                     if (&*version.value.subject, version.value.version) == (subject, number) =>
                 {
-                    self.charge(version.value.definition.size())?;
+                    version.guid = self.legacy_guid(&version)?.or(version.guid);
+                    let guid_bytes = version.guid.as_ref().map_or(0, String::len);
+                    self.charge(version.value.definition.size() + guid_bytes)?;
                     version.value.deleted = !live.contains(&number);
                     self.snapshot.versions.insert((subject.to_owned(), number), version);
                     continue;
@@ -194,7 +274,7 @@ impl Reader<'_> {
         }
         for (scope, max) in &mut self.snapshot.max_ids {
             let path = format!("/schemas/ids/{max}?fetchMaxId=true&subject={}", escape(scope));
-            let response: Value = optional(self.client.get(&path))?.unwrap_or_default();
+            let response: Value = optional(get(self.client, &path))?.unwrap_or_default();
             *max = i32::deserialize(&response["maxId"]).unwrap_or(0).max(*max);
         }
         Ok(())
