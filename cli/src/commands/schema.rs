@@ -365,6 +365,10 @@ impl<'a> Run<'a> {
             Err(error) if error.code() == Some(SUBJECT_NOT_FOUND) => (true, Vec::new()),
             Err(error) => return Err(error.into()),
         };
+        // Only without `verbose` is an invalid schema an error.
+        if messages.iter().any(|it| it.starts_with("Invalid schema")) {
+            self.client.post::<Value>(path.trim_end_matches("?verbose=true"), schema)?;
+        }
         let result = if is_compatible { "compatible" } else { "incompatible" };
         let mut lines = vec![format!("{result} with {subject}")];
         lines.extend(messages.iter().map(|message| format!("  {message}")));

@@ -134,7 +134,7 @@ pub(crate) fn delete_version(
             "Version {version} of '{subject}' must be soft-deleted before it is removed."
         ));
     }
-    if let Some(referrer) = state.referrers(schema, false).next() {
+    if let Some(referrer) = state.referrers(schema, permanent).next() {
         return Err(still_referenced(schema, referrer));
     }
     let records = if permanent {
@@ -164,7 +164,9 @@ pub(crate) fn delete_subject(state: &State, subject: &str, permanent: bool) -> R
     }
     let mut versions: Vec<_> = state.versions(subject, permanent).collect();
     for schema in &versions {
-        if let Some(referrer) = state.referrers(schema, false).find(|it| &*it.subject != subject) {
+        if let Some(referrer) =
+            state.referrers(schema, permanent).find(|it| &*it.subject != subject)
+        {
             return Err(still_referenced(schema, referrer));
         }
     }

@@ -11,6 +11,8 @@ use crate::record::{Config, SchemaVersion};
 pub(crate) enum Match {
     /// It is the contract in the request.
     Requested,
+    /// It differs from that only in `confluent:version`.
+    Renumbered,
     /// It is the contract that a new version would get.
     Inherited,
     /// It has the parts that the request specifies. This is enough only for a lookup.
@@ -61,6 +63,7 @@ impl RequestedContract {
             return (self.requested == Contract::default()).then_some(Match::Partial);
         };
         let version = found.take_version();
+        let has_same_version = version == self.version;
         let has_version = version.is_some() || self.version.is_some();
         let version = version.unwrap_or_else(|| stored.version.to_string());
         if self.version.as_ref().is_some_and(|it| *it != version) {
@@ -73,7 +76,7 @@ impl RequestedContract {
             wanted.rule_set == found.rule_set && (is_same || wanted.metadata == found.metadata)
         };
         if (is_lookup || !self.is_configured) && is_equal(&self.requested) {
-            return Some(Match::Requested);
+            return Some(if has_same_version { Match::Requested } else { Match::Renumbered });
         }
         if self.inherited.as_ref().is_ok_and(is_equal) {
             return Some(Match::Inherited);

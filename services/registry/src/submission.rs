@@ -199,7 +199,11 @@ impl Submission {
         let matches = |stored: &SchemaVersion| {
             let is_eligible = id.is_none_or(|it| it == stored.id)
                 && required.is_none_or(|it| it == stored.version);
-            is_eligible.then(|| candidate.contract.matches(stored, false))?
+            let found = is_eligible.then(|| candidate.contract.matches(stored, false))??;
+            // Only the repetition of a rollback may rely on the inherited contract.
+            let is_numbered =
+                || stored.definition.contract().is_ok_and(|mut it| it.take_version().is_some());
+            (!is_rollback || found < Match::Inherited || is_numbered()).then_some(found)
         };
         if let Some(found) = self.find(store, &candidate, false, matches)? {
             // Confluent adds the status only if the request has a version.

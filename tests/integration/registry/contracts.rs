@@ -96,6 +96,9 @@ fn version_minus_one_rolls_a_subject_back_once() {
     assert_eq!(registry.code(REGISTER, &at(5)), 42201);
     let next = registry.ok(REGISTER, &avro(&["b"]));
     assert_eq!(next["metadata"]["properties"]["confluent:version"], "4");
+
+    let ids = [avro(&[]), at(2), avro(&[])].map(|it| registry.register("t", &it));
+    assert_eq!(ids, [5, 6, 5], "the version without metadata is the better match");
     fixture.finish();
 }
 

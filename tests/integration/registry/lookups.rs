@@ -91,6 +91,9 @@ fn query_parameters_take_effect_or_are_rejected() {
     assert_eq!(registry.get("/subjects/s/versions?deletedAsNegative=true"), json!([-1, 2]));
     assert_eq!(registry.get("/subjects/order/versions/1/referencedby"), json!([]));
     assert_eq!(registry.get("/subjects/order/versions/1/referencedby?deleted=true"), json!([2]));
+    registry.delete("/subjects/order");
+    assert_eq!(registry.code("DELETE /subjects/order?permanent=true", NONE), 42206);
+    assert_eq!(registry.code("PUT /mode/order", &json!({ "mode": "IMPORT" })), 42206);
 
     for path in ["?ruleType=CEL", "/ids/1?findTags=PII", "/ids/1?format=short"] {
         assert_eq!(registry.code(&format!("GET /schemas{path}"), NONE), 400, "{path}");

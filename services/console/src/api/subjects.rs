@@ -156,6 +156,11 @@ pub(crate) async fn register_version(request: &Request) -> Result<Response> {
     let path = format!("/subjects/{}/versions", escape(request.path(0)));
     let path = if dry_run { format!("/compatibility{path}?verbose=true") } else { path };
     let result = request.registry(Post(path, body)).await?;
+    if let Some(message) =
+        result["messages"][0].as_str().filter(|it| it.starts_with("Invalid schema"))
+    {
+        return Err(Error::invalid(message));
+    }
     request.reply(&Registration {
         is_compatible: result["is_compatible"] != false,
         messages: strings(&result["messages"]),

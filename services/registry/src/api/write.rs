@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::request::{Request, parse_version};
 use crate::changes::{self, Change};
-use crate::error::{Result, error};
+use crate::error::{INVALID_SCHEMA, Result, error};
 use crate::record::{Config, Record};
 use crate::state::State;
 use crate::store::Store;
@@ -46,7 +46,13 @@ impl Request {
         let messages = self
             .registry
             .compute(&self.permissions, move |store| submission.check(store, version))
-            .await?;
+            .await;
+        let messages = match messages {
+            Err(cause) if cause.code == INVALID_SCHEMA && self.flag("verbose") => {
+                vec![format!("Invalid schema: {cause}")]
+            }
+            result => result?,
+        };
         let mut response = json!({ "is_compatible": messages.is_empty() });
         if self.flag("verbose") {
             response["messages"] = messages.into();
