@@ -3,6 +3,7 @@
 
 pub(crate) mod acl_explanation;
 mod acls;
+mod balancing;
 mod browse;
 mod cluster_configs;
 mod cluster_key;

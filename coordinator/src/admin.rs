@@ -136,6 +136,9 @@ async fn metrics(server: &Server, node: Option<&Node>) -> Page {
             down.unwrap_or_default().as_secs_f64(),
         );
     }
+    if let Some(controller) = server.controller.borrow().as_ref().filter(|_| is_active) {
+        controller.add_balancer_metrics(&mut page);
+    }
     if let Some(node) = node {
         add_log(node, &mut page);
     }

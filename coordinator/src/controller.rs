@@ -18,6 +18,7 @@ use runtime::Nanos;
 use runtime::sync::{Notify, Semaphore};
 
 use crate::advertised::shared_endpoint;
+use crate::balancing::Balancing;
 use crate::change_log::log_changes;
 use crate::config::CoordinatorConfig;
 use crate::formats::raised_formats;
@@ -46,9 +47,10 @@ const UNREACHABLE_FOR: Duration = Duration::from_secs(6);
 /// The component that processes metadata commands while this node is the leader.
 pub(crate) struct Controller {
     pub(crate) node: Rc<Node>,
-    rules: Rules,
+    pub(crate) rules: Rules,
+    pub(crate) balancing: RefCell<Balancing>,
     /// Serializes commands, so that each one sees the image left by the previous one.
-    command_lock: Semaphore,
+    pub(crate) command_lock: Semaphore,
     /// The term that the sessions belong to, and when this node became controller in it, postponed
     /// by the length of each later pause.
     leadership: Cell<(u64, Nanos)>,
@@ -127,6 +129,7 @@ impl Controller {
             sessions: RefCell::default(),
             registered_at: RefCell::default(),
             log_ends: RefCell::default(),
+            balancing: RefCell::default(),
             unreachable: RefCell::default(),
             wake: Notify::new(),
             session_timeout: config.session_timeout,
@@ -141,6 +144,10 @@ impl Controller {
         &self,
         command: Command,
     ) -> Result<(Reply, Offset), ControllerError> {
+        if let Command::ReportLoad(_) | Command::DescribeBalancer(_) = command {
+            self.controller_since().ok_or(ControllerError::NotController)?;
+            return Ok((self.handle_balancer_request(command), Offset::ZERO));
+        }
         let _guard = self.command_lock.acquire(1).await;
         self.wait_until_applied().await?;
         self.execute(command).await
@@ -242,6 +249,15 @@ impl Controller {
         reports.keys().copied().collect()
     }
 
+    pub(crate) fn current_unreachable(&self) -> Unreachable {
+        let (now, reports) = (self.node.world.now(), self.unreachable.borrow());
+        reports
+            .iter()
+            .filter(|(_, at)| now.since(**at) < UNREACHABLE_FOR)
+            .map(|(pair, _)| *pair)
+            .collect()
+    }
+
     /// Rejects a registration from a different directory while a broker with the same ID has a live
     /// session. `Rules` covers only serving brokers; one that is registered but still fenced is
     /// visible only through its heartbeats.
@@ -308,7 +324,7 @@ impl Controller {
 
     /// Waits until the whole log has been applied. The previous command may have timed out after
     /// being proposed, and the next one must see its effects.
-    async fn wait_until_applied(&self) -> Result<(), ControllerError> {
+    pub(crate) async fn wait_until_applied(&self) -> Result<(), ControllerError> {
         let node = &self.node;
         loop {
             let changed = node.state_changed.notified();
@@ -321,7 +337,7 @@ impl Controller {
     }
 
     /// Proposes `records` as one entry and waits until it is applied.
-    async fn commit(&self, records: &[Record]) -> Result<(), ControllerError> {
+    pub(crate) async fn commit(&self, records: &[Record]) -> Result<(), ControllerError> {
         let node = &self.node;
         let before = node.state.borrow().image.clone();
         let bytes = encode_records(records, node.world.wall_ms());
@@ -337,6 +353,7 @@ impl Controller {
             match node.awaited.get().and_then(|awaited| awaited.outcome) {
                 Some(true) => {
                     log_changes(&before, &node.state.borrow().image, records);
+                    self.balancing.borrow_mut().observe(&before, records, node.world.now());
                     return Ok(());
                 }
                 Some(false) => return Err(ControllerError::NotController),
@@ -375,12 +392,13 @@ impl Controller {
 
     /// The time at which this coordinator became the controller, or `None` if it is not. Clears the
     /// sessions when the term changes.
-    fn controller_since(&self) -> Option<Nanos> {
+    pub(crate) fn controller_since(&self) -> Option<Nanos> {
         self.extend_sessions_after_pause();
         let term = self.node.controller_term()?;
         if self.leadership.get().0 != term {
             self.leadership.set((term, self.node.world.now()));
             self.sessions.borrow_mut().clear();
+            self.balancing.take();
             tracing::info!(term, "this coordinator is the controller");
         }
         Some(self.leadership.get().1)
@@ -449,7 +467,8 @@ impl Controller {
             }
         };
         // Cancel even during a command, which could never commit without the other nodes.
-        or(self.node.gate.closing(), or(detect_pauses, self.run_periodic_tasks())).await;
+        let tasks = or(self.run_periodic_tasks(), self.run_balancer());
+        or(self.node.gate.closing(), or(detect_pauses, tasks)).await;
     }
 
     async fn run_periodic_tasks(&self) {
@@ -471,7 +490,7 @@ impl Controller {
             }
             if world.now().since(balanced) >= self.balance_interval {
                 balanced = world.now();
-                self.balance().await;
+                self.elect_preferred().await;
             }
         }
     }
@@ -515,7 +534,7 @@ impl Controller {
         }
     }
 
-    async fn balance(&self) {
+    async fn elect_preferred(&self) {
         let key = "auto.leader.rebalance.enable";
         let off = self.rules.at_start.get(key).is_some_and(|it| it.eq_ignore_ascii_case("false"));
         let elect = Command::Elect { partitions: None, kind: Election::Preferred };

@@ -12,6 +12,7 @@
 
 mod admin;
 mod advertised;
+mod balancing;
 mod ballot;
 mod bootstrap;
 mod change_log;

@@ -7,14 +7,16 @@
 
 use std::collections::BTreeMap;
 
+use metadata::balancer::BalancerRecord;
 use metadata::config::{CONTROLLER_SETTINGS, Layers};
 use metadata::control::{Command, CommandError, Mode, Reply};
 use metadata::image::{ConfigMap, Image, Partition};
 use metadata::record::Record;
 use protocol::BrokerId;
-use protocol::formats::FORMATS;
+use protocol::formats::{BALANCER, FORMATS};
 
 mod acls;
+mod balancing;
 mod brokers;
 mod configs;
 mod deleted_topics;
@@ -37,6 +39,7 @@ mod tiering;
 mod topics;
 
 pub use acls::ACLS_MAX;
+pub(crate) use balancing::BalancerAction;
 pub use deleted_topics::topics_to_purge;
 pub use quotas::QUOTAS_MAX;
 pub use reachability::Unreachable;
@@ -78,6 +81,7 @@ impl Controller {
     }
 
     /// Like [`Self::step`], at the Unix time `now_ms` in milliseconds.
+    #[expect(clippy::too_many_lines, reason = "one arm for each command")]
     pub fn step_at(&self, now_ms: i64, command: Command, image: &Image, seed: u64) -> Decision {
         let mut draft = Draft::new(self, image, seed);
         let reply = match command {
@@ -178,6 +182,13 @@ impl Controller {
                 }
                 Reply::Noted
             }
+            Command::Balancer(command) => Reply::Balancer(draft.alter_balancer(command, now_ms)),
+            Command::RecoverReplicas(broker, partitions) => {
+                draft.recover_replicas(broker, &partitions);
+                Reply::Noted
+            }
+            // The balancer handles these from its memory.
+            Command::ReportLoad(_) | Command::DescribeBalancer(_) => Reply::Noted,
             Command::DescribeSettings => {
                 let mut settings = self.at_start.clone();
                 settings.retain(|name, _| CONTROLLER_SETTINGS.contains(&name.as_str()));
@@ -187,7 +198,7 @@ impl Controller {
         Decision { records: draft.records, reply }
     }
 
-    fn layers<'a>(&'a self, image: &'a Image) -> Layers<'a> {
+    pub(crate) fn layers<'a>(&'a self, image: &'a Image) -> Layers<'a> {
         Layers::new(image, None, &self.at_start)
     }
 
@@ -234,8 +245,12 @@ impl<'a> Draft<'a> {
     }
 
     fn set_feature(&mut self, name: &str, level: i16) {
-        if self.level(name) != level {
+        let before = self.level(name);
+        if before != level {
             self.add_record(Record::FeatureLevel { name: name.to_owned(), level });
+        }
+        if name == FORMATS && before < BALANCER && level >= BALANCER {
+            self.add_record(Record::Balancer(BalancerRecord::Upgraded));
         }
     }
 

@@ -216,6 +216,13 @@ groups:
         annotations:
           summary: "The metadata of {{ $labels.cluster }} exceeds 80% of its size limit."
           runbook_url: docs/user/runbooks/alerts.md#corelogmetadataalmostfull
+      - alert: CorelogRepairStalled
+        expr: max by (cluster, goal) (corelog_balancer_stalled{goal=~"rebuild|disk"}) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The balancer of {{ $labels.cluster }} cannot reach its goal '{{ $labels.goal }}'."
+          runbook_url: docs/user/runbooks/alerts.md#corelogrepairstalled
   - name: corelog-certificates-and-limits
     rules:
       - alert: CorelogCertificateExpiring

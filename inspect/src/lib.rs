@@ -6,6 +6,7 @@
 //! later needs `#[serde(default)]`.
 
 pub mod backup;
+pub mod balancer;
 pub mod build;
 pub mod causes;
 pub mod certificates;

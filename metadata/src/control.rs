@@ -5,6 +5,7 @@
 use protocol::{BrokerId, ErrorCode, LeaderEpoch, TopicId, TopicPartition};
 
 use super::acl::{Acl, AclFilter};
+use super::balancer::{BalancerCommand, LoadReport};
 use super::image::ConfigMap;
 use super::record::{BrokerState, DiskState, MemberKey};
 use super::remote::{RemoteLogChange, RestoredTopic, TieringCommand};
@@ -139,6 +140,15 @@ pub enum Command {
     RemoveMarkers(TopicPartition, LeaderEpoch),
     /// Return the settings from the controller's configuration file that only the controller reads.
     DescribeSettings,
+    /// Report a broker's load to the balancer. The controller keeps it in memory only.
+    ReportLoad(LoadReport),
+    /// Return the balancer's status, and with `true` also the load that it has measured.
+    DescribeBalancer(bool),
+    /// Change the balancer's state.
+    Balancer(BalancerCommand),
+    /// After a quorum recovery, report the logs that a broker has although the metadata does not
+    /// assign them to it, so that they take part in the first election.
+    RecoverReplicas(BrokerId, Vec<TopicPartition>),
 }
 
 impl Command {
@@ -148,6 +158,8 @@ impl Command {
         match self {
             Self::RegisterBroker(registration) => Some(registration.broker.broker),
             Self::AlterInSync(AlterInSync { broker, .. })
+            | Self::ReportLoad(LoadReport { broker, .. })
+            | Self::RecoverReplicas(broker, _)
             | Self::AllocateProducerIds(broker)
             | Self::SetBrokerState { broker, .. }
             | Self::ReportDiskState { broker, .. }
@@ -175,6 +187,8 @@ impl Command {
             | Self::CreateAcls(_)
             | Self::AlterQuotas(..)
             | Self::DescribeSettings
+            | Self::DescribeBalancer(_)
+            | Self::Balancer(_)
             | Self::SetMemberKey(_) => true,
             _ => false,
         }
@@ -234,6 +248,10 @@ pub enum Reply {
     AlteredScram(Vec<(String, Result<(), CommandError>)>),
     /// The reply to [`Command::DescribeSettings`].
     Settings(ConfigMap),
+    /// The reply to [`Command::DescribeBalancer`]: an `inspect::balancer::BalancerReport` in JSON.
+    BalancerStatus(String),
+    /// The reply to [`Command::Balancer`].
+    Balancer(Result<(), CommandError>),
 }
 
 /// The error code and message with which the controller rejects a command.

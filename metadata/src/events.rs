@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use protocol::{BrokerId, TopicId};
 
+use crate::balancer::BalancerRecord;
 use crate::config::{ConfigKey, broker_key, group_key, topic_key};
 use crate::record::PartitionRecord;
 use crate::{Image, Partition, Record, Resource};
@@ -163,6 +164,14 @@ pub fn administrative_events(before: &Image, after: &Image, records: &[Record]) 
             Record::ScramSet { user, .. } => event("password set", None, format!("user {user}")),
             Record::ScramRemoved { user, .. } => {
                 event("password removed", None, format!("user {user}"))
+            }
+            Record::Balancer(BalancerRecord::Paused(it)) => {
+                event("balancer changed", None, format!("paused {it}"))
+            }
+            Record::Balancer(BalancerRecord::Maintenance(id, until)) => {
+                let message =
+                    if until.is_some() { "maintenance started" } else { "maintenance ended" };
+                event(message, None, format!("broker {id}"))
             }
             Record::AclAdded(acl) => event("ACL added", None, acl.to_string()),
             Record::AclRemoved(acl) => event("ACL removed", None, acl.to_string()),

@@ -11,6 +11,7 @@ use std::rc::Rc;
 use protocol::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, formats};
 
 use super::acl::Acls;
+use super::balancer::BalancerState;
 use super::quota::Quotas;
 use super::record::{BrokerRecord, DiskState, MemberKey, PartitionRecord, Record, Resource};
 use super::scram::{ScramCredential, ScramMechanism, SecretBytes};
@@ -63,6 +64,7 @@ pub struct Image {
     remote_logs: remote_logs::RemoteLogs,
     recoveries: remote_logs::Recoveries,
     store_claim: Option<crate::remote::ownership::StoreClaim>,
+    balancer: BalancerState,
     member_key: Option<MemberKey>,
     scram: Rc<ScramCredentials>,
     decoy_key: Option<Rc<SecretBytes>>,
@@ -264,6 +266,11 @@ impl Image {
     /// Returns the shared secret with which brokers authenticate each other, if one has been set.
     pub fn member_key(&self) -> Option<MemberKey> {
         self.member_key
+    }
+
+    /// Returns the balancer's state.
+    pub fn balancer(&self) -> &BalancerState {
+        &self.balancer
     }
 
     /// Returns the first unallocated producer id.

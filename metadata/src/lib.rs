@@ -7,6 +7,7 @@
 
 pub mod acl;
 pub mod backup;
+pub mod balancer;
 pub mod config;
 pub mod control;
 pub mod events;

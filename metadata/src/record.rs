@@ -220,6 +220,8 @@ pub enum Record {
     },
     /// The cluster made a new claim on its object store.
     StoreClaimed(StoreClaim),
+    /// The balancer's state changed.
+    Balancer(crate::balancer::BalancerRecord),
     /// The objects of a deleted topic were deleted.
     RemoteLogsRemoved {
         /// The topic id.
@@ -278,6 +280,7 @@ impl Record {
             Self::TopicSoftDeleted { .. }
             | Self::TopicRestored { .. }
             | Self::DiskStateChanged { .. } => formats::DISK_STATES,
+            Self::Balancer(_) => formats::BALANCER,
             Self::ReplicaRemoved { .. } => formats::REMOVED_REPLICAS,
             Self::MarkerDeferred(_)
             | Self::LogBoundary(_)

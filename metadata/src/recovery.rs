@@ -5,7 +5,7 @@
 //! therefore skips past the values that the lost metadata can have reached, and no leader or ISR is
 //! trusted: each partition waits until its replicas have reported where their logs end.
 
-use protocol::{BrokerId, LeaderEpoch, Offset, TopicId};
+use protocol::{BrokerId, LeaderEpoch, Offset, TopicId, formats};
 
 use crate::record::{BrokerRecord, BrokerState, PartitionRecord};
 use crate::{Image, Partition, Record};
@@ -42,6 +42,18 @@ pub fn awaits_log_ends(partition: &Partition) -> bool {
         && partition.in_sync.is_empty()
         && epoch > 0
         && epoch % LEADER_EPOCH_STEP == 0
+}
+
+/// The brokers that have not rejoined since the last recovery. The first elections wait for all of
+/// them, because the balancer may have moved any partition to them.
+pub fn missing_brokers(image: &Image) -> impl Iterator<Item = BrokerId> {
+    let current = generation(image.version().get());
+    let is_missing = move |it: &&BrokerRecord| {
+        image.formats() >= formats::BALANCER
+            && it.state == BrokerState::Fenced
+            && generation(it.served) < current
+    };
+    image.brokers().filter(is_missing).map(|it| it.broker)
 }
 
 /// An upper bound on the leader epochs from before the last recovery, for a partition that is now

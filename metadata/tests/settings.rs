@@ -38,6 +38,11 @@ const KNOWN_DIFFERENCES: &[(&str, &str, &str, &str)] = &[
 
 /// Settings that Kafka does not have.
 const CORELOG_ONLY: &[(&str, &str)] = &[
+    ("broker", "balancer.interval.ms"),
+    ("broker", "balancer.min.imbalance.bytes"),
+    ("broker", "balancer.min.imbalance.bytes.per.second"),
+    ("broker", "balancer.mode"),
+    ("broker", "balancer.rebuild.delay.ms"),
     ("broker", "delete.topic.retention.ms"),
     ("broker", "remote.log.cache.bytes"),
     ("broker", "remote.log.snapshot.interval.ms"),

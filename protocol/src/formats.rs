@@ -39,8 +39,11 @@ pub const REPLICATED_LOG_START: i16 = 5;
 /// checkpoints, snapshots of compacted topics and the cluster's claim.
 pub const REMOTE_MANIFESTS: i16 = 6;
 
+/// From this level on, brokers report their load and the controller moves replicas by itself.
+pub const BALANCER: i16 = 7;
+
 /// The highest level that this release supports.
-pub const NEWEST: i16 = REMOTE_MANIFESTS;
+pub const NEWEST: i16 = BALANCER;
 
 /// A description of each level, for operators.
 pub const LEVELS: &[(i16, &str)] = &[
@@ -65,6 +68,11 @@ pub const LEVELS: &[(i16, &str)] = &[
         REMOTE_MANIFESTS,
         "older remote segments are listed in the object store instead of the metadata, the store \
          holds everything that a restore needs, and a copy of the cluster cannot change the store",
+    ),
+    (
+        BALANCER,
+        "the controller rebuilds the replicas of lost brokers, relieves full disks and repairs \
+         the rack spread by itself, unless balancer.mode is off",
     ),
 ];
 

@@ -364,6 +364,19 @@ tests:
               runbook_url: docs/user/runbooks/alerts.md#corelogmetadataalmostfull
   - interval: 1m
     input_series:
+      - {series: 'corelog_balancer_stalled{cluster="c",instance="c1",goal="disk"}', values: 0x30 1x500}
+      - {series: 'corelog_balancer_stalled{cluster="c",instance="c1",goal="data"}', values: 1x530}
+    alert_rule_test:
+      - {alertname: CorelogRepairStalled, eval_time: 30m}
+      - alertname: CorelogRepairStalled
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: "c", goal: "disk"}
+            exp_annotations:
+              summary: "The balancer of c cannot reach its goal 'disk'."
+              runbook_url: docs/user/runbooks/alerts.md#corelogrepairstalled
+  - interval: 1m
+    input_series:
       - {series: 'corelog_certificate_expiry_timestamp_seconds{cluster="c",instance="b1",listener="tls"}', values: 9000000x30 900000x500}
     alert_rule_test:
       - {alertname: CorelogCertificateExpiring, eval_time: 30m}

@@ -102,6 +102,8 @@ pub(crate) struct Machines {
     storage_shards: Rc<RefCell<BTreeMap<u8, usize>>>,
     /// The size of the brokers' journal files.
     pub(crate) ring_file_bytes: u64,
+    /// The rack of each broker, one letter each.
+    pub(crate) racks: &'static str,
     /// Broker settings that replace the defaults.
     pub(crate) settings: Vec<(&'static str, u64)>,
     /// Each broker's start count and most recent shard count.
@@ -130,6 +132,7 @@ impl Machines {
             storage_shards: Rc::default(),
             ring_file_bytes: tiny().ring_file_bytes,
             settings: Vec::new(),
+            racks: "",
             ended: Rc::default(),
             ends: Rc::default(),
         }
@@ -191,6 +194,7 @@ impl Machines {
                     let count = machines.next_shards(id);
                     let shards = machines.sim.shards(member.machine(), count);
                     let mut config = broker_config(id, count);
+                    config.rack = machines.racks.chars().nth(usize::from(id) - 1).map(String::from);
                     config.storage_shards = machines.storage_shards(id);
                     config.object_storage =
                         machines.objects.as_ref().map(runtime::ObjectStore::simulated);

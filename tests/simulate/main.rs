@@ -13,6 +13,7 @@ mod absence;
 mod availability;
 #[cfg(test)]
 mod background;
+mod balancing;
 mod coverage;
 mod damage;
 mod disaster;

@@ -22,7 +22,7 @@ use crate::load::{
 use crate::machines::{Machines, all_nodes};
 use crate::mix::{Mix, pick};
 use crate::witness::Witness;
-use crate::{HERE, Totals, disaster, operator, tiering, verify};
+use crate::{HERE, Totals, balancing, disaster, operator, tiering, verify};
 
 /// Virtual time within which every partition must accept records again after healing.
 const PROGRESS: Duration = Duration::from_secs(40);
@@ -76,6 +76,8 @@ async fn simulate_cluster(sim: Sim, world: World, only: String) -> Totals {
     all_nodes().for_each(|member| machines.start(member));
     world.spawn(TaskClass::Serve, reject_busy_loops(sim.clone(), world.clone()));
     start_clients(&world, &load).await;
+    let has_balancer = !machines.is_before_disk_states;
+    let balancer = (has_balancer && sim.seed() % 3 == 1).then(|| balancing::accelerate(&world));
     let witness = Witness::new(&sim.world(NodeId(45)));
 
     let mut injector =
@@ -108,6 +110,12 @@ async fn simulate_cluster(sim: Sim, world: World, only: String) -> Totals {
     drop(store_faults);
     if Rc::into_inner(rotations).is_some_and(|it| it.get() > 0) {
         injector.mark("", "the key between brokers is rotated");
+    }
+    for mark in balancer.and_then(Rc::into_inner).unwrap_or_default().into_inner() {
+        injector.mark("", mark);
+    }
+    if has_balancer {
+        injector.supervise(balancing::pause(&world)).await;
     }
     verify::everything(&mut injector).await;
     witness.verify();

@@ -27,6 +27,10 @@ TIERING = {"remote.storage.enable": "true", "segment.ms": 5000, "local.retention
 COMPACTION = {"cleanup.policy": "compact", "segment.ms": 2000}
 TOPIC_SETTINGS = {"tiered": TIERING, OUTPUT: TIERING, **dict.fromkeys(COMPACTED, COMPACTION)}
 DEFAULTS = {
+    "balancer.interval.ms": 1000,
+    "balancer.rebuild.delay.ms": 5000,
+    "balancer.min.imbalance.bytes": 1 << 18,
+    "balancer.min.imbalance.bytes.per.second": 1000,
     "auto.create.topics.enable": "false",
     "log.segment.bytes": 1 << 20,
     "log.roll.ms": 10_000,

@@ -230,7 +230,7 @@ class Faults:
             node.start()
             cluster.members.append(EXTRA_NODE)
             time.sleep(4)
-            cluster.run("cluster", "reassign", "--no-wait")
+            cluster.run("cluster", *self.random.choice([("reassign", "--no-wait"), ("balancer", "unpin", "--all")]))
             yield
 
     def remove_extra_node(self):

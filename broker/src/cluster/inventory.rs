@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use metadata::recovery::awaits_log_ends;
 use metadata::{Image, Topic};
-use protocol::{BrokerId, Offset, TopicId, TopicPartition};
+use protocol::{BrokerId, Offset, TopicId, TopicPartition, formats};
 use runtime::ShardId;
 use storage::{DataDir, SweepReport};
 
@@ -72,6 +73,22 @@ pub(crate) fn lost_replicas(
         None => !damaged,
     };
     replicas(image, own_id).into_iter().filter(|partition| !is_intact(partition)).collect()
+}
+
+/// Returns the logs with records that `image` does not assign to `broker`, of the partitions that
+/// wait for their first election after a quorum recovery.
+pub(crate) fn unassigned_logs(
+    image: &Image,
+    broker: BrokerId,
+    held: &[ShardInventory],
+) -> Vec<TopicPartition> {
+    let is_wanted = |id: &TopicPartition| {
+        let partition = image.live_or_deleted_topic(id.topic).and_then(|it| it.partition(id.index));
+        image.formats() >= formats::BALANCER
+            && partition.is_some_and(|it| awaits_log_ends(it) && !it.replicas.contains(&broker))
+    };
+    let logs = held.iter().flat_map(|it| &it.logs).filter(|it| it.end > Offset::ZERO);
+    logs.map(|it| it.partition).filter(is_wanted).collect()
 }
 
 /// Returns the owning shard of every log on disk that the metadata assigns to this broker, and

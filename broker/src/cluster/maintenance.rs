@@ -1,6 +1,7 @@
 //! Background tasks of shard 0 that depend on the rest of the cluster.
 
 mod internal_replicas;
+mod load;
 mod log_ends;
 
 use std::rc::Rc;
@@ -35,6 +36,7 @@ pub(crate) async fn start(shard: &Rc<Shard>, is_new: bool) {
     world.spawn(TaskClass::Serve, marker_file::maintain(Rc::clone(shard)));
     world.spawn(TaskClass::Serve, log_ends::report(Rc::clone(shard)));
     world.spawn(TaskClass::Serve, internal_replicas::maintain(Rc::clone(shard), is_new));
+    world.spawn(TaskClass::Background, load::report(Rc::clone(shard)));
     world.spawn(TaskClass::Background, check_advertised_address(Rc::clone(shard)));
 }
 

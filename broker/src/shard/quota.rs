@@ -146,6 +146,10 @@ fn throttled_reply(command: &Command, wait: Duration) -> Option<Reply> {
         | Command::AlterQuotas(..)
         | Command::SetMemberKey(_)
         | Command::RotateMemberKey(_)
+        | Command::ReportLoad(_)
+        | Command::DescribeBalancer(_)
+        | Command::Balancer(_)
+        | Command::RecoverReplicas(..)
         | Command::SetBrokerState { .. }
         | Command::ReportDiskState { .. }
         | Command::RestoreTopic(..)

@@ -15,6 +15,7 @@ use crate::support::print::print_result;
 use crate::support::throttle::ThrottleScope;
 
 mod backup;
+mod balancer;
 mod config;
 mod decommission;
 mod describe;
@@ -38,6 +39,11 @@ Examples:
     Health(health::HealthArgs),
     /// Show or change the settings of all brokers or of one, without a restart.
     Config(config::ConfigArgs),
+    /// Show what the balancer is moving and why, or pause it.
+    #[command(subcommand)]
+    Balancer(balancer::BalancerCommand),
+    /// Keep the balancer from rebuilding a broker's replicas while it is down for a planned time.
+    Maintenance(balancer::MaintenanceArgs),
     /// Remove a broker for good: cordon it, move its replicas away and unregister it.
     Decommission(decommission::DecommissionArgs),
     /// Show which replicas would move to balance the brokers, and how many bytes would be copied.
@@ -222,6 +228,8 @@ impl ClusterCommand {
             | Self::AddHost(_)
             | Self::Rotate(_)
             | Self::Recover(_) => None,
+            Self::Balancer(command) => Some(&command.common().cluster),
+            Self::Maintenance(args) => Some(&args.common.cluster),
             Self::Backup(args) => Some(&args.cluster),
             Self::RotateKey(args) => Some(&args.cluster),
             Self::Describe(args) => Some(&args.cluster),
@@ -260,6 +268,12 @@ pub(crate) fn run(command: ClusterCommand, out: &mut dyn Write) -> Result<(), Cl
         | ClusterCommand::Backup(_)
         | ClusterCommand::Recover(_) => unreachable!("these commands have returned above"),
         ClusterCommand::Describe(args) => describe::run(&cluster, args.json, out).await,
+        ClusterCommand::Balancer(command) => {
+            balancer::run(&Admin::new(&cluster), &command, out).await
+        }
+        ClusterCommand::Maintenance(args) => {
+            balancer::maintain(&Admin::new(&cluster), &args, out).await
+        }
         ClusterCommand::Health(args) => health::run(&cluster, &args, out).await,
         ClusterCommand::Config(args) => config::run(&cluster, args, out).await,
         ClusterCommand::Decommission(args) => decommission::run(&cluster, &args, out).await,

@@ -34,6 +34,8 @@ pub(crate) struct Reassignment {
     pub(crate) drain: Vec<i32>,
     /// The replication rate per broker and second.
     pub(crate) throttle: Option<Size>,
+    /// Whether the planner chose the replicas, so that the balancer may change them later.
+    pub(crate) unpins: bool,
 }
 
 impl Reassignment {
@@ -60,7 +62,22 @@ impl Reassignment {
         }
         let rate = throttle.map_or(COPY_BYTES_PER_SECOND, |rate| rate.0);
         print_moves(&moves, rate.clamp(1, COPY_BYTES_PER_SECOND), out)?;
-        Ok(Self { moves, drain: goal.drain.clone(), throttle })
+        // The controller does not pin a partition for leaving a cordoned broker. A topic that leaves a
+        // broker on its own must stay pinned, or the balancer would move it back.
+        let unpins = goal.drain.is_empty()
+            || goal.topics.is_empty() && (goal.balance || goal.replication_factor.is_some());
+        Ok(Self { moves, drain: goal.drain.clone(), throttle, unpins })
+    }
+
+    /// Starts the moves.
+    pub(crate) async fn start(&self, admin: &Admin) -> Result<(), CliError> {
+        admin.start_reassignment(&self.moves).await?;
+        if self.unpins {
+            admin
+                .unpin(&Vec::from_iter(self.moves.iter().map(|it| it.current.partition.clone())))
+                .await?;
+        }
+        Ok(())
     }
 
     /// Starts the moves and waits until they are complete.
@@ -75,7 +92,7 @@ impl Reassignment {
             print_line(out, &format!("replication is throttled to {limit}/s; {how}"))?;
         }
         if !self.moves.is_empty() {
-            admin.start_reassignment(&self.moves).await?;
+            self.start(&admin).await?;
         }
         let (off_target, deleted) = self.wait(cluster, &admin, out).await?;
         if throttle.is_some() {

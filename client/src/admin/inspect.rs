@@ -80,7 +80,7 @@ impl Admin {
     }
 }
 
-async fn send<Q: Query>(
+pub(super) async fn send<Q: Query>(
     peer: &Peer,
     broker: &dyn std::fmt::Display,
     query: &Q,

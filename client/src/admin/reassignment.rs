@@ -1,9 +1,14 @@
 //! Plans, starts, monitors and cancels partition reassignments (KIP-455).
 
-mod planner;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 
+use balancer::{Mobility, State, TooFewBrokers};
+use inspect::balancer::{BalancerQuery, BalancerReport};
+use inspect::cluster::BrokerStatus;
+use metadata::topic_name::INTERNAL;
 use protocol::error_code::ErrorCode;
 use serde::Serialize;
 
@@ -21,7 +26,7 @@ pub struct ReassignmentGoal {
     /// The number of replicas per partition. An internal topic is lowered only if `topics` names it
     /// or too few brokers remain.
     pub replication_factor: Option<usize>,
-    /// Whether to also even out the brokers' replica counts, to within one.
+    /// Whether to also apply the balancer's goals for disks, racks, data and leaders.
     pub balance: bool,
 }
 
@@ -116,10 +121,12 @@ impl Admin {
         if let Some(name) = goal.topics.iter().find(is_missing) {
             return Err(ClientError::NoSuchTopic(name.clone()));
         }
-        planner::plan(&partitions, &brokers, goal).map_err(ClientError::Config)
+        let load = self.balancer_status(BalancerQuery { with_traffic: true }).await?;
+        plan(&partitions, &brokers, goal, &load.unwrap_or_default()).map_err(ClientError::Config)
     }
 
-    /// Starts the given moves and returns without waiting for them.
+    /// Starts the given moves and returns without waiting for them. This pins their partitions;
+    /// see [`Self::unpin`].
     ///
     /// # Errors
     /// As [`Self::reassign`].
@@ -181,6 +188,73 @@ impl Admin {
             Err(error) => Err(error),
         }
     }
+}
+
+/// Runs the balancer's planner for `goal`. Fails if too few brokers remain to hold the replicas.
+fn plan(
+    partitions: &[ReplicaAssignment],
+    brokers: &[BrokerStatus],
+    goal: &ReassignmentGoal,
+    load: &BalancerReport,
+) -> Result<Vec<PlannedMove>, String> {
+    let broker = |it: &BrokerStatus| {
+        let load = load.brokers.iter().find(|load| load.id == it.id).cloned().unwrap_or_default();
+        let state = match it {
+            _ if goal.drain.contains(&it.id) => State::Draining,
+            BrokerStatus { is_cordoned: true, is_up: true, .. } => State::Cordoned,
+            BrokerStatus { is_up: false, .. } if load.is_in_maintenance => State::Down,
+            BrokerStatus { is_up: false, .. } => State::Lost,
+            _ if load.is_in_maintenance => State::Unavailable,
+            _ => State::Active,
+        };
+        balancer::Broker {
+            id: it.id,
+            rack: it.rack.clone(),
+            state,
+            capacity_bytes: load.capacity_bytes,
+            other_bytes: load.other_bytes,
+        }
+    };
+    let brokers = Vec::from_iter(brokers.iter().map(broker));
+    let available =
+        Vec::from_iter(brokers.iter().filter(|it| it.state == State::Active).map(|it| it.id));
+    if let Some(factor) = goal.replication_factor.filter(|it| !(1..=available.len()).contains(it)) {
+        let most = available.len();
+        return Err(format!(
+            "replication factor {factor} must be between 1 and the number of available brokers ({most})"
+        ));
+    }
+    let model =
+        |ReplicaAssignment { partition: (topic, index), replicas, bytes }: &ReplicaAssignment| {
+            let is_selected = goal.topics.is_empty() || goal.topics.contains(topic);
+            let mut factor =
+                goal.replication_factor.filter(|_| is_selected).unwrap_or(replicas.len());
+            if goal.topics.is_empty() && INTERNAL.contains(&topic.as_str()) {
+                let kept = replicas.iter().filter(|id| !goal.drain.contains(id)).count();
+                let free = available.iter().filter(|id| !replicas.contains(id)).count();
+                factor = factor.max(replicas.len().min(kept + free));
+            }
+            let partition = balancer::Partition {
+                replicas: replicas.clone(),
+                bytes: *bytes,
+                traffic: load.traffic.get(topic).and_then(|it| it.get(index)).copied().unwrap_or(0),
+                mobility: if is_selected { Mobility::Free } else { Mobility::Fixed },
+                ..balancer::Partition::default()
+            };
+            (partition, factor)
+        };
+    let (models, factors): (_, Vec<_>) = partitions.iter().map(model).unzip();
+    let targets =
+        balancer::plan(balancer::Cluster { brokers, partitions: models }, &factors, goal.balance);
+    let targets = targets.map_err(|TooFewBrokers(at)| {
+        let ((topic, index), count) = (&partitions[at].partition, factors[at]);
+        format!(
+            "partition {index} of topic {topic:?} has {count} replicas, but too few brokers remain \
+             to hold them; add a broker, or lower the replication factor"
+        )
+    })?;
+    let moved = partitions.iter().zip(targets).filter(|(from, to)| from.replicas != *to);
+    Ok(moved.map(|(from, to)| PlannedMove { current: from.clone(), to }).collect())
 }
 
 /// Returns why a reassignment cannot complete without an operator, if that is the case.

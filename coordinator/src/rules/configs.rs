@@ -203,6 +203,11 @@ impl Draft<'_> {
             )));
         }
         for (key, value) in changed {
+            if key.starts_with("balancer.") && *resource != Resource::BrokerDefault {
+                return Err(invalid_request(format!(
+                    "{key} applies to the cluster, not to one broker."
+                )));
+            }
             check_broker_value(key, value).map_err(|why| invalid_request(why.to_string()))?;
         }
         check_broker_configs(after).map_err(|why| invalid_request(why.to_string()))

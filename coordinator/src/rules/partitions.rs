@@ -22,6 +22,9 @@ impl Draft<'_> {
                 self.plan_growth(&topic, added).map(|(id, current_count, assignments)| {
                     added += assignments.len();
                     self.create_partitions(id, current_count, assignments);
+                    if topic.assignments.is_some() {
+                        self.pin_from(id, current_count);
+                    }
                 })
             });
         }

@@ -4,6 +4,8 @@
 //! sync, the old replicas are removed and the first target replica becomes the preferred leader
 //! (see `leader_and_isr.rs`).
 
+use metadata::Record;
+use metadata::balancer::BalancerRecord;
 use metadata::control::Reassignment;
 use metadata::image::Partition;
 use metadata::recovery::awaits_log_ends;
@@ -16,10 +18,21 @@ impl Draft<'_> {
         &mut self,
         requests: Vec<Reassignment>,
     ) -> Vec<Result<(), CommandError>> {
-        requests.into_iter().map(|request| self.reassign_one(request)).collect()
+        let by_operator = |request: Reassignment| {
+            let (id, is_manual) = (request.partition, self.is_manual(&request));
+            self.reassign_one(request)?;
+            if is_manual {
+                self.set_pinned(id, true);
+            }
+            if self.image.balancer().move_of(id).is_some() {
+                self.add_record(Record::Balancer(BalancerRecord::Move(id, None)));
+            }
+            Ok(())
+        };
+        requests.into_iter().map(by_operator).collect()
     }
 
-    fn reassign_one(&mut self, request: Reassignment) -> Result<(), CommandError> {
+    pub(super) fn reassign_one(&mut self, request: Reassignment) -> Result<(), CommandError> {
         let id = request.partition;
         let topic = self.image.topic(id.topic);
         let found = topic.and_then(|topic| Some((topic, topic.partition(id.index)?)));

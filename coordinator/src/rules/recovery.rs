@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use metadata::control::LogEnd;
 use metadata::record::{BoundaryKind, DeferredMarker, LogBoundary, PartitionRecord, Record};
-use metadata::recovery::{LEADER_EPOCH_STEP, awaits_log_ends};
+use metadata::recovery::{LEADER_EPOCH_STEP, awaits_log_ends, missing_brokers};
 use metadata::remote::objects::Namespace;
-use protocol::{LeaderEpoch, TopicPartition, formats};
+use protocol::{BrokerId, LeaderEpoch, TopicPartition, formats};
 
 use super::Draft;
 use super::brokers::clock_epoch;
@@ -25,6 +25,9 @@ pub(super) fn epoch_after(used: LeaderEpoch, now_ms: i64) -> Option<LeaderEpoch>
 impl Draft<'_> {
     /// Elects a leader for each waiting partition whose registered replicas are all in `reports`.
     pub(super) fn elect_from_log_ends(&mut self, reports: &[LogEnd], now_ms: i64) {
+        if missing_brokers(&self.image).next().is_some() {
+            return;
+        }
         let mut by_partition: BTreeMap<TopicPartition, Vec<&LogEnd>> = BTreeMap::new();
         for report in reports {
             by_partition.entry(report.partition).or_default().push(report);
@@ -40,6 +43,27 @@ impl Draft<'_> {
                     self.update_partition(self.policy_for(id, topic), |_| {});
                 }
             }
+        }
+    }
+
+    /// Makes `broker` a replica of waiting partitions whose logs it has, which may have moved to it
+    /// after the recovered metadata was saved. The election decides whether it stays one.
+    pub(super) fn recover_replicas(&mut self, broker: BrokerId, partitions: &[TopicPartition]) {
+        for id in partitions {
+            let found =
+                self.image.live_or_deleted_topic(id.topic).and_then(|it| it.partition(id.index));
+            let Some(partition) =
+                found.filter(|it| awaits_log_ends(it) && !it.replicas.contains(&broker))
+            else {
+                continue;
+            };
+            let mut record = partition.to_record(id.topic, id.index);
+            if record.target.is_empty() {
+                record.target.clone_from(&record.replicas);
+            }
+            record.replicas.push(broker);
+            record.partition_epoch += 1;
+            self.add_record(Record::Partition(record));
         }
     }
 
@@ -114,9 +138,20 @@ impl Draft<'_> {
         let used = used.chain(current.iter().map(|it| it.leader_epoch));
         let used = used.chain(self.image.renamed_after(id));
         let used = used.fold(partition.leader_epoch, LeaderEpoch::max);
+        // Replicas with records take the places of those that the lost metadata had removed.
+        let has_records = |id: &BrokerId| current.iter().any(|it| it.broker == *id && it.end > 0);
+        let found = partition
+            .replicas
+            .iter()
+            .filter(|it| has_records(it) && !partition.target.contains(it));
+        let mut target = partition.target.to_vec();
+        let emptied =
+            target.iter_mut().filter(|it| !has_records(it) && !partition.adding.contains(it));
+        emptied.zip(found).for_each(|(place, broker)| *place = *broker);
         Some(PartitionRecord {
             leader: Some(best.broker),
             in_sync: vec![best.broker],
+            target,
             leader_epoch: epoch_after(used, now_ms)?,
             partition_epoch: partition.partition_epoch.checked_add(1)?,
             ..partition.to_record(id.topic, id.index)

@@ -34,7 +34,11 @@ impl Draft<'_> {
                 let planned = self.plan_topic(&topic, created);
                 planned.map(|planned| {
                     created += planned.assignments.len();
-                    self.create(&topic.name, planned)
+                    let new = self.create(&topic.name, planned);
+                    if !topic.assignments.is_empty() {
+                        self.pin_from(new.id, 0);
+                    }
+                    new
                 })
             });
         }

@@ -15,6 +15,16 @@ keys! {
         => "Whether a Metadata request may create a missing topic.";
     "auto.leader.rebalance.enable": Boolean = "true", Any, Static, Always
         => "Whether leadership automatically returns to the preferred replica.";
+    "balancer.interval.ms": Long = "30000", Between(300, 600_000), Dynamic, WhenSet
+        => "How often the balancer plans, in milliseconds. Its other times, except the rebuild delay, are multiples of this.";
+    "balancer.min.imbalance.bytes": Long = "1073741824", AtLeast(1), Dynamic, WhenSet
+        => "The smallest difference between a broker's data and its share that starts moves, in bytes.";
+    "balancer.min.imbalance.bytes.per.second": Long = "1000000", AtLeast(1), Dynamic, WhenSet
+        => "The smallest difference between a broker's leader traffic and the mean that moves leaders, in bytes per second.";
+    "balancer.mode": String = null, OneOf(&["off", "repair", "full"]), Dynamic, WhenSet
+        => "`repair` rebuilds lost replicas, relieves full disks and restores the rack spread; `full` also balances data and leaders. If unset, `full` in a new cluster and `repair` in an upgraded one.";
+    "balancer.rebuild.delay.ms": Long = "900000", AtLeast(1000), Dynamic, WhenSet
+        => "How long a broker must be down before its replicas are rebuilt on other brokers, in milliseconds.";
     "broker.id": Int = "-1", Any, Static, Always
         => key "id" "The broker id; the older name of `node.id`.";
     "broker.rack": String = null, Any, Static, Always

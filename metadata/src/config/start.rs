@@ -18,6 +18,11 @@ pub enum Role {
 /// Settings that only the controller reads.
 pub const CONTROLLER_SETTINGS: &[&str] = &[
     "auto.leader.rebalance.enable",
+    "balancer.interval.ms",
+    "balancer.min.imbalance.bytes",
+    "balancer.min.imbalance.bytes.per.second",
+    "balancer.mode",
+    "balancer.rebuild.delay.ms",
     "default.replication.factor",
     "delete.topic.enable",
     "delete.topic.retention.ms",

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use protocol::{BrokerId, Offset, PartitionIndex, TopicId};
+use protocol::{BrokerId, Offset, PartitionIndex, TopicId, TopicPartition};
 
 use super::{
     BrokerRecord, ConfigMap, DiskState, Image, Partition, PartitionRecord, Record, Resource, Topic,
 };
+use crate::balancer::BalancerRecord;
 use crate::record::BrokerState;
 use crate::remote::RemoteLog;
 
@@ -72,7 +73,7 @@ pub enum ApplyReason {
     UnknownCredential(String),
     /// A remote log would get overlapping segments, or its start or generation would decrease.
     #[error("the remote log of partition {0} cannot be changed in this way")]
-    InvalidRemoteLog(protocol::TopicPartition),
+    InvalidRemoteLog(TopicPartition),
     /// Producer ids would be allocated twice.
     #[error("producer ids would go back from {from} to {to}")]
     ProducerIdsGoBack {
@@ -137,15 +138,7 @@ impl Image {
                 configs.remove(key);
             }),
             Record::BrokerRegistered(broker) => self.register(broker),
-            Record::BrokerRemoved { broker } => {
-                if Rc::make_mut(&mut self.brokers).remove(broker).is_some() {
-                    Rc::make_mut(&mut self.disk_states).remove(broker);
-                    self.clear_removals(*broker);
-                    Ok(())
-                } else {
-                    Err(ApplyReason::UnknownBroker(*broker))
-                }
-            }
+            Record::BrokerRemoved { broker } => self.unregister(*broker),
             Record::ProducerIdsAllocated { broker, next } => self.allocate_ids(*broker, *next),
             Record::FeatureLevel { name, level } => {
                 Rc::make_mut(&mut self.features).insert(name.clone(), *level);
@@ -182,6 +175,10 @@ impl Image {
             }),
             Record::RecoveryPending { partition, source } => {
                 self.set_recovery(*partition, *source);
+                Ok(())
+            }
+            Record::Balancer(record) => {
+                self.balancer.apply(record);
                 Ok(())
             }
             Record::StoreClaimed(claim) => {
@@ -247,6 +244,9 @@ impl Image {
         {
             return Err(ApplyReason::StaleEpoch { topic, index });
         }
+        if existing.partitions.get(position).is_some_and(|it| *it.target != *record.target) {
+            self.balancer.apply(&BalancerRecord::Move(TopicPartition { topic, index }, None));
+        }
         let before = existing.partitions.get(position).into_iter().flat_map(|it| &it.replicas);
         let removed: Vec<BrokerId> =
             before.copied().filter(|it| !record.replicas.contains(it)).collect();
@@ -276,6 +276,7 @@ impl Image {
         self.forget_markers(id);
         self.forget_boundaries(id);
         self.forget_recoveries(id);
+        self.balancer.forget(id);
         for broker in brokers {
             self.record_removal(broker, (id, None));
         }
@@ -324,6 +325,16 @@ impl Image {
             self.clear_removals(broker.broker);
         }
         Rc::make_mut(&mut self.brokers).insert(broker.broker, broker.clone());
+        Ok(())
+    }
+
+    fn unregister(&mut self, broker: BrokerId) -> Result<(), ApplyReason> {
+        Rc::make_mut(&mut self.brokers)
+            .remove(&broker)
+            .ok_or(ApplyReason::UnknownBroker(broker))?;
+        Rc::make_mut(&mut self.disk_states).remove(&broker);
+        self.clear_removals(broker);
+        self.balancer.apply(&BalancerRecord::Maintenance(broker, None));
         Ok(())
     }
 

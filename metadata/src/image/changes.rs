@@ -102,6 +102,7 @@ impl Changes {
             | Record::RemoteManifestAdded { .. }
             | Record::RemoteLogCleared { .. }
             | Record::StoreClaimed(_)
+            | Record::Balancer(_)
             | Record::RemoteLogAdvanced { .. }
             | Record::RemoteLogsRemoved { .. }
             | Record::AclAdded(_)

@@ -48,6 +48,7 @@ impl Image {
         }
         records.extend(self.marker_records());
         records.extend(self.all_log_boundaries().copied().map(Record::LogBoundary));
+        records.extend(self.balancer.records().map(Record::Balancer));
         records
     }
 

@@ -37,6 +37,7 @@ pub(super) const REMOTE_MANIFEST_ADDED: u8 = 28;
 pub(super) const REMOTE_LOG_CLEARED: u8 = 29;
 pub(super) const RECOVERY_PENDING: u8 = 30;
 pub(super) const STORE_CLAIMED: u8 = 31;
+pub(super) const BALANCER: u8 = 32;
 
 pub(super) const RESOURCE_TOPIC: u8 = 1;
 pub(super) const RESOURCE_BROKER: u8 = 2;
@@ -169,6 +170,7 @@ impl Record {
             Self::RecoveryPending { partition, source } => {
                 (RECOVERY_PENDING, FIRST, (*partition, *source)).put(out);
             }
+            Self::Balancer(record) => (BALANCER, FIRST, record.clone()).put(out),
             Self::StoreClaimed(claim) => (STORE_CLAIMED, FIRST, *claim).put(out),
             Self::RemoteLogsRemoved { topic } => {
                 out.extend([REMOTE_LOGS_REMOVED, FIRST]);

@@ -19,6 +19,8 @@ pub(super) struct CommandLimits {
     markers: Semaphore,
     renames: Semaphore,
     tiering: Semaphore,
+    /// Any client that may describe the cluster can request the status.
+    balancer_status: Semaphore,
 }
 
 impl CommandLimits {
@@ -28,6 +30,7 @@ impl CommandLimits {
             markers: Semaphore::new(MARKER_COMMANDS_MAX),
             renames: Semaphore::new(RENAME_COMMANDS_MAX),
             tiering: Semaphore::new(TIERING_COMMANDS_MAX),
+            balancer_status: Semaphore::new(1),
         }
     }
 
@@ -37,6 +40,7 @@ impl CommandLimits {
             Command::DeferMarkers(_) | Command::RemoveMarkers(..) => {
                 Some(self.markers.acquire(1).await)
             }
+            Command::DescribeBalancer(_) => Some(self.balancer_status.acquire(1).await),
             Command::SetRenameOffset(..) => Some(self.renames.acquire(1).await),
             Command::ChangeRemoteLog(_)
             | Command::Tiering(

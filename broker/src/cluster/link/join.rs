@@ -12,6 +12,8 @@ use crate::cluster::inventory;
 use crate::controller_client::decide::{self, ChangeError};
 use crate::shard::Shard;
 
+const LOGS_PER_COMMAND: usize = 5_000;
+
 impl ControllerLink {
     /// Registers the broker and fetches the metadata up to its registration. Returns the logs in
     /// the data directory.
@@ -37,25 +39,43 @@ impl ControllerLink {
         let lost = if lost.is_empty() { Lost::Nothing } else { Lost::Logs(lost) };
         let epoch = self.register(shard, lost).await?;
         self.catch_up(shard, tail, Offset::new(epoch)).await?;
+        let unassigned =
+            inventory::unassigned_logs(tail.image(), self.record.broker, &logs_on_disk);
+        for logs in unassigned.chunks(LOGS_PER_COMMAND) {
+            tracing::info!(
+                count = logs.len(),
+                "reporting logs that the recovered metadata does not assign to this broker"
+            );
+            let command = Command::RecoverReplicas(self.record.broker, logs.to_vec());
+            let (version, _) = self.send_until_processed(shard, &command).await?;
+            self.catch_up(shard, tail, Some(version)).await?;
+        }
         self.persisted.update(shard, tail.image(), Some(self.record.broker)).await?;
         Ok(logs_on_disk)
+    }
+
+    async fn send_until_processed(
+        &self,
+        shard: &Shard,
+        command: &Command,
+    ) -> Result<(Offset, Reply), ChangeError> {
+        loop {
+            match self.send_command(command).await {
+                Ok(response) => return Ok(response),
+                Err(error) => self.requests.back_off(&shard.world, &error).await,
+            }
+            if shard.world.is_stopping() {
+                return Err(ChangeError::Stopping);
+            }
+        }
     }
 
     pub(super) async fn register(&self, shard: &Shard, lost: Lost) -> Result<i64, ChangeError> {
         let broker = BrokerRecord { epoch: self.persisted.registration(), ..self.record.clone() };
         let registration = Registration { broker, lost };
         loop {
-            let (_, reply) =
-                match self.send_command(&Command::RegisterBroker(registration.clone())).await {
-                    Ok(response) => response,
-                    Err(error) => {
-                        self.requests.back_off(&shard.world, &error).await;
-                        if shard.world.is_stopping() {
-                            return Err(ChangeError::Stopping);
-                        }
-                        continue;
-                    }
-                };
+            let command = Command::RegisterBroker(registration.clone());
+            let (_, reply) = self.send_until_processed(shard, &command).await?;
             match reply {
                 Reply::Registered(Ok(epoch)) => {
                     tracing::info!(epoch, "registered with the controller");

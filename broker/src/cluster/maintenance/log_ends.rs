@@ -5,9 +5,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use metadata::control::{Command, LogEnd};
-use metadata::recovery::{awaits_log_ends, generation};
+use metadata::recovery::{awaits_log_ends, generation, missing_brokers};
 use metadata::topic_name::is_internal;
-use protocol::LeaderEpoch;
+use protocol::{BrokerId, LeaderEpoch};
 use runtime::ShardId;
 use storage::Log;
 
@@ -46,7 +46,8 @@ pub(super) async fn report(shard: Rc<Shard>) {
         if round.is_multiple_of(WARNING_PERIOD) {
             tracing::warn!(
                 partitions = waiting,
-                "after a quorum recovery, partitions stay offline until all their brokers have \
+                missing_brokers = ?Vec::from_iter(missing_brokers(&image).map(BrokerId::get)),
+                "after a quorum recovery, partitions stay offline until all brokers have \
                  restarted; see docs/user/runbooks/lost-quorum.md"
             );
         }

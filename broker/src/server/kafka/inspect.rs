@@ -4,6 +4,7 @@
 //! on a shard, so its report must be bounded in size and in the time that it takes to compute.
 
 mod backup;
+mod balancer;
 mod build;
 mod certificates;
 mod clients;
@@ -66,6 +67,8 @@ macro_rules! queries {
 
 queries! {
     inspect::backup::BackupQuery => backup::report;
+    inspect::balancer::BalancerQuery => balancer::report;
+    inspect::balancer::AlterBalancer => balancer::alter;
     inspect::build::BuildQuery => build::report;
     inspect::certificates::CertificatesQuery => certificates::report;
     inspect::clients::ClientsQuery => clients::report;

@@ -75,6 +75,12 @@ impl PartitionTraffic {
         self.totals.update(|it| Totals { bytes_out: it.bytes_out + bytes as u64, ..it });
     }
 
+    /// The bytes that were appended and read.
+    pub(crate) fn bytes(&self) -> u64 {
+        let totals = self.totals.get();
+        totals.bytes_in.wrapping_add(totals.bytes_out)
+    }
+
     /// Updates the rates. `elapsed` is the time since the previous sample.
     pub(crate) fn sample(&self, elapsed: Duration) {
         let totals = self.totals.get();

@@ -155,7 +155,7 @@ pub(super) async fn run(
     let reassignment = match &args.plan {
         Some(path) => {
             let moves = read_plan(&admin, path).await?;
-            Reassignment { moves, drain: Vec::new(), throttle: args.throttle }
+            Reassignment { moves, drain: Vec::new(), throttle: args.throttle, unpins: false }
         }
         None => {
             Reassignment::prepare(&admin, &args.options.goal(), args.throttle, &mut text).await?
@@ -164,7 +164,7 @@ pub(super) async fn run(
     if !args.no_wait {
         reassignment.run(cluster, &mut text).await?;
     } else if !reassignment.moves.is_empty() {
-        admin.start_reassignment(&reassignment.moves).await?;
+        reassignment.start(&admin).await?;
         print_line(&mut text, "reassignment started")?;
     }
     drop(text);

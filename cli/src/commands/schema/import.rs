@@ -112,7 +112,7 @@ pub(super) fn run(args: ImportArgs, out: &mut dyn Write) -> Result<ExitCode, Cli
                 import.problem(&format!("{kind} {name:?}"), "Corelog does not have this feature")
             })?,
             Err(error) => {
-                import.report("skipped", &format!("the check for {kind}s"), Some(&error))?
+                import.report("skipped", &format!("the check for {kind}s"), Some(&error))?;
             }
         }
     }

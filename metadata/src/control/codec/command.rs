@@ -6,11 +6,12 @@ use super::super::{
     OperationKind, Reassignment, Registration, UpgradeType,
 };
 use super::{DecodeError, Field, Fields, decode, encode, structs, variants};
+use crate::balancer::{BalancerCommand, BalancerMove, BalancerRecord, LoadReport, ReplicaLoad};
 use crate::record::{BoundaryKind, BrokerRecord, DeferredMarker, LogBoundary, MemberKey};
 use crate::remote::TieringCommand;
 
 /// The highest command kind.
-const NEWEST: u8 = 48;
+const NEWEST: u8 = 52;
 
 impl Command {
     /// Appends the encoded command to `out`.
@@ -64,6 +65,25 @@ variants! { Command:
     46 RecoverTopicName(topic, name, leader_epoch);
     47 SetRenameOffset(boundary, leader_epoch);
     48 RotateMemberKey(key);
+    49 ReportLoad(report);
+    50 DescribeBalancer(with_load);
+    51 Balancer(command);
+    52 RecoverReplicas(broker, partitions);
+}
+
+variants! { BalancerCommand:
+    1 Pause { cancel };
+    2 Resume;
+    3 Maintenance(broker, duration_ms);
+    4 Unpin(partitions);
+}
+
+variants! { BalancerRecord:
+    1 Upgraded;
+    2 Paused(is_paused);
+    3 Maintenance(broker, until_ms);
+    4 Pinned(partition, is_pinned);
+    5 Move(partition, details);
 }
 
 variants! { TieringCommand:
@@ -117,6 +137,9 @@ variants! { Lost:
 }
 
 structs! {
+    BalancerMove { goal, reason, bytes, started_ms }
+    LoadReport { broker, capacity_bytes, other_bytes, replicas }
+    ReplicaLoad { partition, leader_epoch, bytes, traffic_bytes }
     NewTopic { name, partitions, replication_factor, assignments, configs }
     DeleteTopic { name, id }
     AddPartitions { topic, count, assignments }

@@ -6,7 +6,7 @@ use super::super::{CommandError, CreatedTopic, InSyncState, Reply};
 use super::{DecodeError, Field, Fields, decode, encode, structs, variants};
 
 /// The highest reply kind.
-const NEWEST: u8 = 40;
+const NEWEST: u8 = 42;
 
 impl Reply {
     /// Appends the encoded reply to `out`.
@@ -44,6 +44,8 @@ variants! { Reply:
     23 RestoredTopic(result);
     30 Tiered(result);
     40 Settings(settings);
+    41 BalancerStatus(json);
+    42 Balancer(result);
 }
 
 structs! {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::response::Response;
 use client::{ReassignmentGoal, ReassignmentStatus};
+use inspect::balancer::{BalancerQuery, BalancerReport};
 use inspect::build::BuildQuery;
 use inspect::cluster::{BrokerStatus, CoordinatorStatus, PartitionSummary};
 use inspect::disk::DiskReport;
@@ -83,6 +84,20 @@ pub(crate) async fn list_brokers(request: &Request) -> Result<Response> {
 }
 
 #[derive(Serialize, ToSchema)]
+struct BalancerStatus {
+    /// As `corelog cluster balancer status --json` prints it; `null` if there is no balancer.
+    #[schema(value_type = Option<Object>)]
+    balancer: Option<BalancerReport>,
+}
+
+/// Returns what the balancer is moving, and why. Needs `describe` on the cluster, and a controller.
+#[utoipa::path(get, path = "/balancer", responses((status = 200, body = BalancerStatus)))]
+pub(crate) async fn get_balancer(request: &Request) -> Result<Response> {
+    let balancer = request.admin.balancer_status(BalancerQuery::default()).await?;
+    request.reply(&BalancerStatus { balancer })
+}
+
+#[derive(Serialize, ToSchema)]
 struct ReassignmentList {
     /// As `corelog cluster reassign --status --json` prints them; at most 5,000.
     #[schema(value_type = Vec<Object>)]
@@ -101,6 +116,9 @@ pub(crate) async fn list_reassignments(request: &Request) -> Result<Response> {
 
 #[derive(Serialize, Deserialize, ToSchema)]
 struct ReassignmentPlan {
+    /// Whether the balancer may move these partitions afterwards.
+    #[serde(default)]
+    unpin: bool,
     moves: Vec<PartitionMove>,
 }
 
@@ -144,19 +162,22 @@ pub(crate) async fn plan_reassignment(request: &Request) -> Result<Response> {
         from: it.current.replicas,
         to: it.to,
     });
-    request.reply(&ReassignmentPlan { moves: moves.collect() })
+    request.reply(&ReassignmentPlan { unpin: goal.drain.is_empty(), moves: moves.collect() })
 }
 
 /// Starts the moves of a plan.
 #[utoipa::path(post, path = "/reassignments", request_body = ReassignmentPlan,
     responses((status = 200, body = Done)))]
 pub(crate) async fn start_reassignment(request: &Request) -> Result<Response> {
-    let ReassignmentPlan { moves } = request.body()?;
+    let ReassignmentPlan { moves, unpin } = request.body()?;
     if moves.is_empty() {
         return Err(Error::invalid("the plan has no moves"));
     }
-    let moves = moves.into_iter().map(|it| ((it.topic, it.partition), Some(it.to)));
-    request.admin.reassign(&moves.collect::<Vec<_>>()).await?;
+    let moves = Vec::from_iter(moves.into_iter().map(|it| ((it.topic, it.partition), Some(it.to))));
+    request.admin.reassign(&moves).await?;
+    if unpin {
+        request.admin.unpin(&Vec::from_iter(moves.into_iter().map(|it| it.0))).await?;
+    }
     request.done()
 }
 

@@ -69,6 +69,29 @@ export interface PartitionSet {
   count: number;
   examples: string[];
 }
+export interface BalancerMove {
+  topic: string;
+  partition: number;
+  from: number[];
+  to: number[];
+  reason: string;
+  copied_bytes: number;
+  total_bytes: number;
+  seconds_left: number | null;
+}
+
+export interface BalancerReport {
+  mode: string;
+  state: string;
+  moving: number;
+  moves: BalancerMove[];
+  queued_moves: number;
+  queued_bytes: number;
+  stalls: { goal: string; reason: string }[];
+  brokers: { id: number; note: string | null }[];
+  pinned_partitions: number;
+}
+
 export interface Reassignment {
   topic: string;
   partition: number;

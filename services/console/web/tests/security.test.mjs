@@ -99,6 +99,7 @@ const ROUTES = [
   ["delete_subject", "/subjects/secret-value", ADMINS],
   ["list_brokers", "/brokers", OBSERVERS],
   ["list_reassignments", "/reassignments", OBSERVERS],
+  ["get_balancer", "/balancer", OBSERVERS],
   ["plan_reassignment", "/reassignments/plan", OBSERVERS],
   [
     "start_reassignment",

@@ -45,6 +45,7 @@ import type {
 } from "../reports";
 import { go, to } from "../router";
 import { useClusterDenial, useSession } from "../session";
+import { Balancer } from "./balancer";
 
 type Row = Omit<BrokerRow, "status" | "disk" | "shards" | "tasks"> & {
   status: BrokerStatus;
@@ -187,6 +188,7 @@ export function Brokers() {
             <Card>
               <BrokerTable brokers={data.brokers} />
             </Card>
+            {data.brokers.length > 1 && <Balancer />}
             {data.partitions.reassigning.count > 0 && <Reassignments denial={denial} />}
             {data.brokers.flatMap((it) => it.shards).length <= MAX_TILES && (
               <Shards brokers={data.brokers} />
@@ -442,7 +444,7 @@ function Reassign({ brokers, close }: Closable & { brokers: Row[] }) {
     !!form.topic && ["--topic", form.topic],
   );
   const run = () =>
-    call("POST", "/reassignments", { moves }).then(
+    call("POST", "/reassignments", { moves, unpin: plan.data?.unpin }).then(
       () => `Started ${plural(moves.length, "move")}.`,
     );
   return (

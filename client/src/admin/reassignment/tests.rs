@@ -3,6 +3,14 @@
 
 use super::*;
 
+fn plan(
+    partitions: &[ReplicaAssignment],
+    brokers: &[BrokerStatus],
+    goal: &ReassignmentGoal,
+) -> Result<Vec<PlannedMove>, String> {
+    super::plan(partitions, brokers, goal, &BalancerReport::default())
+}
+
 fn broker(id: i32, rack: &str) -> BrokerStatus {
     let rack = Some(rack.to_owned()).filter(|rack| !rack.is_empty());
     BrokerStatus { id, rack, is_up: true, ..BrokerStatus::default() }
@@ -57,6 +65,13 @@ fn new_broker_gets_even_share_with_minimal_moves() {
     assert_eq!(replica_counts(&partitions, &moves), [(1, 6), (2, 6), (3, 6), (4, 6)].into());
     assert_eq!(moves.iter().map(PlannedMove::copied_bytes).sum::<u64>(), 600);
     assert!(moves.iter().all(|it| it.to.len() == 2 && it.to[0] != it.to[1]));
+    let leader = |it: &ReplicaAssignment| {
+        moves.iter().find(|to| to.current == *it).map_or(it.replicas[0], |it| it.to[0])
+    };
+    assert_eq!(
+        [1, 2, 3, 4].map(|id| partitions.iter().filter(|it| leader(it) == id).count()),
+        [3; 4]
+    );
 }
 
 #[test]
@@ -125,7 +140,8 @@ fn cordoned_and_down_brokers_receive_nothing() {
 fn named_topics_limit_the_plan() {
     let partitions = [of_topic("one", &[1]), of_topic("other", &[1]), of_topic("third", &[1])];
     let brokers = [broker(1, ""), broker(2, ""), broker(3, "")];
-    let only = ReassignmentGoal { topics: vec!["one".to_owned()], ..goal(&[], Some(3)) };
+    let only =
+        ReassignmentGoal { topics: vec!["one".to_owned()], balance: false, ..goal(&[], Some(3)) };
     assert_eq!(targets(&plan(&partitions, &brokers, &only).unwrap()), [("one", &[1, 2, 3][..])]);
 }
 
@@ -135,7 +151,9 @@ fn internal_topics_are_lowered_only_by_name_or_for_lack_of_brokers() {
     let partitions = [of_topic(offsets, &[1, 2, 3]), of_topic("t", &[1, 2, 3])];
     let brokers = [broker(1, ""), broker(2, ""), broker(3, "")];
     let lengths = |goal: &ReassignmentGoal| {
-        let moves = plan(&partitions, &brokers, goal).unwrap();
+        let moves =
+            plan(&partitions, &brokers, &ReassignmentGoal { balance: false, ..goal.clone() })
+                .unwrap();
         moves.into_iter().map(|it| (it.current.partition.0, it.to.len())).collect::<Vec<_>>()
     };
     assert_eq!(lengths(&goal(&[], Some(2))), [("t".to_owned(), 2)]);
@@ -149,7 +167,7 @@ fn lower_replication_factor_keeps_replicas_in_different_racks() {
     let brokers = [broker(1, "a"), broker(2, "a"), broker(3, "b")];
     let partitions: Vec<_> = (0..6).map(|index| assignment(index, &[2, 1, 3], 10)).collect();
     let moves = plan(&partitions, &brokers, &goal(&[], Some(2))).unwrap();
-    assert_eq!(moves.iter().map(|it| &it.to[1..]).collect::<Vec<_>>(), [[3]; 6]);
+    assert_eq!(replica_counts(&partitions, &moves)[&3], 6);
 }
 
 #[test]
