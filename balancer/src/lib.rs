@@ -66,6 +66,8 @@ pub enum State {
 /// A partition with its load.
 #[derive(Debug, Clone, Default)]
 pub struct Partition {
+    /// Any number that the partitions of one topic share.
+    pub topic: usize,
     /// Broker ids, with the preferred leader first.
     pub replicas: Vec<i32>,
     /// The size of one replica.
@@ -82,6 +84,8 @@ pub struct Partition {
     pub in_sync_min: usize,
     /// Which goals may move it.
     pub mobility: Mobility,
+    /// The goal of the balancer's move in progress.
+    pub goal: Option<Goal>,
     /// The brokers that are still copying it for a reassignment.
     pub adding: Vec<i32>,
     /// The brokers that keep their replica until a reassignment completes.
@@ -159,25 +163,31 @@ pub struct Stall {
     pub reason: String,
 }
 
-/// The partition with this index needs more replicas than there are brokers to hold them.
+/// Why the partition with this index cannot get a replica that an operator's request needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("too few brokers remain for partition {0}")]
-pub struct TooFewBrokers(pub usize);
+pub enum PlanError {
+    /// Every available broker has a replica already.
+    #[error("too few brokers remain for partition {0}")]
+    TooFewBrokers(usize),
+    /// The broker with this id is the best choice, and would be over 90 % full.
+    #[error("broker {1} has no space for partition {0}")]
+    NoSpace(usize, i32),
+}
 
 /// Plans an operator's request, and returns the final replicas of each partition. `factors` has
 /// the replication factor for each partition. With `balance`, all goals apply, however small the
 /// imbalance is; otherwise only the replicas of draining brokers move.
 ///
 /// # Errors
-/// A draining broker cannot be emptied.
+/// No broker can take a replica.
 pub fn plan(
     cluster: Cluster,
     factors: &[usize],
     balance: bool,
-) -> Result<Vec<Vec<i32>>, TooFewBrokers> {
+) -> Result<Vec<Vec<i32>>, PlanError> {
     let mut planner = Planner::new(cluster, usize::MAX);
     for (index, factor) in factors.iter().enumerate() {
-        planner.resize(index, *factor);
+        planner.resize(index, *factor)?;
         planner.drain(index)?;
     }
     if balance {

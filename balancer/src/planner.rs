@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::schedule::BROKER_COST_MAX;
 use crate::{Broker, Cluster, Goal, Move, Partition, Stall, State};
 
 /// The share up to which moves fill a disk.
@@ -9,7 +10,7 @@ const USED_MAX: f64 = 0.75;
 /// The same limit for the use that is expected in an hour.
 const PROJECTED_MAX: f64 = 0.85;
 /// Disks whose used shares differ by less count as equally full.
-const USED_MARGIN: f64 = 0.002;
+pub(crate) const USED_MARGIN: f64 = 0.002;
 
 /// A broker with the sums over its planned replicas.
 #[derive(Debug, Clone, Default)]
@@ -24,6 +25,8 @@ pub(crate) struct Load {
     pub(crate) leaders: f64,
     /// The size of the replicas that are moving away, and still use its disk.
     pub(crate) outgoing: f64,
+    /// The size of the replicas that it has yet to copy.
+    pub(crate) incoming: f64,
 }
 
 impl Load {
@@ -43,6 +46,12 @@ impl Load {
     /// additional `bytes` and `growth`.
     pub(crate) fn pressure(&self, bytes: f64, growth: f64) -> f64 {
         (self.used(bytes) / USED_MAX).max(self.used(bytes + self.growth + growth) / PROJECTED_MAX)
+    }
+
+    /// By how much the current or the expected use exceeds its limit.
+    pub(crate) fn excess_bytes(&self) -> u64 {
+        let share = (self.used(0.0) - USED_MAX).max(self.used(self.growth) - PROJECTED_MAX);
+        (share * self.broker.capacity_bytes as f64) as u64
     }
 
     /// Whether the disk stays within its limits with a replica of `source`, or at least does not
@@ -108,6 +117,9 @@ impl Planner {
             }
             load.bytes += sign * partition.bytes as f64;
             load.growth += sign * partition.growth as f64;
+            if partition.adding.contains(&id) {
+                load.incoming += sign * partition.bytes as f64;
+            }
             load.replicas += sign;
             if position == 0 {
                 load.traffic += sign * partition.traffic as f64;
@@ -129,6 +141,7 @@ impl Planner {
             debug_assert!(partition.replicas.contains(&from) && !partition.replicas.contains(&to));
             partition.replicas.iter_mut().filter(|it| **it == from).for_each(|it| *it = to);
             partition.removing.push(from);
+            partition.adding.push(to);
             partition.recent.extend([from, to]);
         });
     }
@@ -177,7 +190,10 @@ impl Planner {
             let is_tight = load.pressure_with(partition) > 1.0;
             // Floats that are not negative have the order of their bits.
             let added = (added.abs() / load.weight).to_bits();
-            (self.in_rack(index, from, id), partition.recent.contains(&id), is_tight, added)
+            // A rebuild uses all brokers at once, instead of waiting for the emptiest one.
+            let is_rebuild = from.is_some_and(|it| self.state(it) == State::Lost);
+            let queue = if is_rebuild { load.incoming as u64 / BROKER_COST_MAX } else { 0 };
+            (self.in_rack(index, from, id), partition.recent.contains(&id), is_tight, queue, added)
         };
         let free = self
             .loads

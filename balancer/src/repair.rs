@@ -1,10 +1,9 @@
 //! The goals that protect records, and an operator's changes of the replicas.
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use crate::planner::{Load, Planner};
-use crate::{Goal, Mobility, State, TooFewBrokers};
+use crate::planner::{Load, Planner, USED_MARGIN};
+use crate::{Goal, Mobility, PlanError, State};
 
 /// Replicas start to leave a disk above this use.
 const USED_START: f64 = 0.8;
@@ -14,6 +13,8 @@ const PROJECTED_START: f64 = 0.9;
 const PROJECT_FROM: f64 = 0.5;
 /// A rebuild may fill a disk up to this share. From 90 % on, deleted topics are purged.
 const REBUILD_USED_MAX: f64 = 0.85;
+/// The same limit for an operator's request.
+const REQUEST_USED_MAX: f64 = 0.9;
 
 impl Planner {
     /// Replaces the replicas of lost brokers, first in the partitions with the fewest copies.
@@ -76,7 +77,8 @@ impl Planner {
             } else if self.destination(index, Some(from), |_| true).is_some() {
                 "moving them would put more replicas into one rack; add a broker to its rack"
             } else {
-                "every available broker already has these partitions; start it or add a broker"
+                "every available broker already has these partitions; start it, add a broker, or \
+                 end another's cordon or maintenance"
             }
         })
     }
@@ -97,12 +99,13 @@ impl Planner {
             None => return None,
         };
         Some(format!(
-            "{what}, so only partitions below min.insync.replicas are rebuilt; if it is lost for \
-             good, run 'corelog cluster decommission'"
+            "{what}, so only partitions below min.insync.replicas are rebuilt; if they are lost \
+             for good, add brokers as needed and run 'corelog cluster decommission'"
         ))
     }
 
-    /// Moves replicas off disks that are filling. `active` has the brokers for which that has begun.
+    /// Moves replicas off disks that are filling. `active` has the brokers for which that has
+    /// begun.
     pub(crate) fn relieve_disks(&mut self, active: &mut BTreeSet<i32>) {
         let is_filling = |it: &&Load| {
             let (used, projected) = (it.used(0.0), it.used(it.growth));
@@ -126,7 +129,8 @@ impl Planner {
         } else {
             ""
         };
-        let reason = format!("the disk of broker {from} is {:.0} % full{trend}", 100.0 * used);
+        let reason =
+            format!("the disk of broker {from} is {:.0} % full{trend}", 100.0 * used.min(1.0));
         let mut held = Vec::from_iter((0..self.partitions.len()).filter(|it| {
             let it = &self.partitions[*it];
             it.bytes > 0
@@ -134,9 +138,17 @@ impl Planner {
                 && it.replicas.contains(&from)
                 && !it.recent.contains(&from)
         }));
+        // A replica that is much larger than necessary frees nothing for a long time.
+        let excess = load.excess_bytes();
         held.sort_by_key(|it| {
             let it = &self.partitions[*it];
-            (it.mobility == Mobility::Pinned, Reverse(it.bytes.saturating_add_signed(it.growth)))
+            let size = it.bytes.saturating_add_signed(it.growth);
+            (
+                it.mobility == Mobility::Pinned,
+                it.bytes > 2 * excess,
+                excess.saturating_sub(size),
+                it.bytes,
+            )
         });
         let is_relieved =
             |load: &Load| load.pressure(0.0, 0.0) <= 1.0 || load.used(0.0) <= PROJECT_FROM;
@@ -153,8 +165,13 @@ impl Planner {
             }
         }
         if !is_relieved(&self.loads[&from]) {
-            let why = "no other broker can take enough of its replicas; add space or a broker, or \
-                       shorten the retention";
+            let load = &self.loads[&from];
+            let why = if load.bytes < load.excess_bytes() as f64 {
+                "moving all its replicas would not suffice; delete other files or add space"
+            } else {
+                "no other broker can take enough of its replicas; add space or a broker, or \
+                 shorten the retention"
+            };
             self.stall(Goal::Disk, format!("{reason}, and {why}"));
         }
     }
@@ -198,8 +215,8 @@ impl Planner {
         }
     }
 
-    /// Adds or removes replicas until the partition has `factor`, or no broker is left.
-    pub(crate) fn resize(&mut self, index: usize, factor: usize) {
+    /// Adds or removes replicas until the partition has `factor`.
+    pub(crate) fn resize(&mut self, index: usize, factor: usize) -> Result<(), PlanError> {
         while self.partitions[index].replicas.len() > factor {
             let replicas = self.partitions[index].replicas.iter().enumerate();
             // The preferred leader stays if its broker is available.
@@ -219,21 +236,36 @@ impl Planner {
                     load.bytes as u64,
                 )
             });
-            let Some((position, _)) = worst else { return };
+            let Some((position, _)) = worst else { break };
             self.update(index, |it| _ = it.replicas.remove(position));
         }
         while self.partitions[index].replicas.len() < factor {
-            let Some(to) = self.destination(index, None, |_| true) else { return };
-            self.update(index, |it| it.replicas.push(to));
+            let to = self.requested_destination(index, None)?;
+            self.update(index, |it| {
+                it.replicas.push(to);
+                it.adding.push(to);
+            });
         }
+        Ok(())
+    }
+
+    /// The broker for a replica that an operator wants. It is in the best rack, and has space.
+    fn requested_destination(&self, index: usize, from: Option<i32>) -> Result<i32, PlanError> {
+        let best =
+            self.destination(index, from, |_| true).ok_or(PlanError::TooFewBrokers(index))?;
+        let fits = |it: &Load| {
+            let limit = REQUEST_USED_MAX.max(it.used(-it.incoming) + USED_MARGIN);
+            it.used(self.partitions[index].bytes as f64) <= limit
+                && self.in_rack(index, from, it.broker.id) == self.in_rack(index, from, best)
+        };
+        self.destination(index, from, fits).ok_or(PlanError::NoSpace(index, best))
     }
 
     /// Replaces the replicas on draining brokers, even if that worsens the rack spread.
-    pub(crate) fn drain(&mut self, index: usize) -> Result<(), TooFewBrokers> {
+    pub(crate) fn drain(&mut self, index: usize) -> Result<(), PlanError> {
         if self.partitions[index].mobility != Mobility::Fixed {
             for from in self.on_brokers(index, State::Draining) {
-                let to =
-                    self.destination(index, Some(from), |_| true).ok_or(TooFewBrokers(index))?;
+                let to = self.requested_destination(index, Some(from))?;
                 self.replace(index, from, to);
             }
         }

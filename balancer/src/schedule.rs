@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::planner::Planner;
-use crate::{Cluster, Goal, Mobility, Move, Partition, Stall};
+use crate::{Cluster, Goal, Mobility, Move, Partition, Stall, State};
 
 /// The defaults of [`Settings::min_bytes`] and [`Settings::min_traffic`].
 pub(crate) const MIN_BYTES: u64 = 1 << 30;
@@ -16,7 +16,7 @@ const LEADER_MOVES_MAX: usize = 100;
 /// A copy counts as its size within this range, in bytes.
 const COPY_COST: [u64; 2] = [16 << 20, 256 << 20];
 /// What a broker may receive at a time, and what it may send: 2 large replicas or 32 small ones.
-const BROKER_COST_MAX: u64 = 2 * COPY_COST[1];
+pub(crate) const BROKER_COST_MAX: u64 = 2 * COPY_COST[1];
 
 /// The parameters of [`Balancer::step`].
 #[derive(Debug, Clone, Copy)]
@@ -54,6 +54,9 @@ pub struct Balancer {
     moves_data: bool,
     moves_leaders: bool,
     leaders_unbalanced_since: Option<Duration>,
+    /// When a trial plan for a goal was last useless, and the numbers of active brokers and of
+    /// movable partitions then. In a large cluster, a trial takes seconds.
+    trials: BTreeMap<Goal, (Duration, [usize; 2])>,
 }
 
 impl Balancer {
@@ -71,32 +74,45 @@ impl Balancer {
         if settings.balances_data {
             self.balance(&mut planner, settings, now);
         }
-        Round {
-            stalls: planner.stalls.into_iter().collect(),
-            ..limit(&cluster.partitions, planner.moves)
-        }
+        Round { stalls: planner.stalls.into_iter().collect(), ..limit(cluster, planner.moves) }
     }
 
     fn balance(&mut self, planner: &mut Planner, settings: &Settings, now: Duration) {
-        let is_own_copy = |it: &Partition| it.mobility != Mobility::Fixed && !it.adding.is_empty();
-        let is_copying = planner.partitions.iter().any(is_own_copy);
+        let is_copying = planner.partitions.iter().any(|it| it.goal.is_some());
         // A goal that finds no move now may find one when the cluster is complete again.
         let is_unsettled = is_copying
             || planner.has_absent_broker()
             || planner.partitions.iter().any(|it| it.mobility == Mobility::Degraded);
-        let run = |planner: &mut Planner, goal, threshold, is_active: &mut bool, is_due: bool| {
-            let imbalance = planner.imbalance(goal, threshold).filter(|_| is_due);
-            let has_moves = (*is_active
-                || imbalance.is_some() && planner.is_worth_starting(goal, threshold))
-                && planner.spread(goal, threshold) > 0;
-            *is_active = has_moves || *is_active && is_unsettled;
-            if let Some(imbalance) = imbalance.filter(|_| !has_moves) {
-                planner.stall(
-                    goal,
-                    format!("{imbalance}, and the permitted moves would hardly improve that"),
-                );
+        let sizes = [
+            planner.loads.values().filter(|it| it.broker.state == State::Active).count(),
+            planner.partitions.iter().filter(|it| it.mobility == Mobility::Free).count(),
+        ];
+        let mut should_start = |planner: &Planner, goal, threshold| {
+            if self
+                .trials
+                .get(&goal)
+                .is_some_and(|(at, then)| *then == sizes && now < *at + settings.leader_delay)
+            {
+                return false;
             }
+            let is_useful = planner.is_worth_starting(goal, threshold);
+            self.trials.extend((!is_useful).then_some((goal, (now, sizes))));
+            is_useful
         };
+        let mut run =
+            |planner: &mut Planner, goal, threshold, is_active: &mut bool, is_due: bool| {
+                let imbalance = planner.imbalance(goal, threshold).filter(|_| is_due);
+                let has_moves = (*is_active
+                    || imbalance.is_some() && should_start(planner, goal, threshold))
+                    && planner.spread(goal, threshold) > 0;
+                *is_active = has_moves || *is_active && is_unsettled;
+                if let Some(imbalance) = imbalance.filter(|_| !has_moves) {
+                    planner.stall(
+                        goal,
+                        format!("{imbalance}, and the permitted moves would hardly improve that"),
+                    );
+                }
+            };
         run(planner, Goal::Data, settings.min_bytes, &mut self.moves_data, true);
         if is_copying || !planner.moves.is_empty() {
             // Leaderships move with their replicas, so they are balanced afterwards.
@@ -111,19 +127,23 @@ impl Balancer {
     }
 }
 
-/// Selects the moves that fit beside the copies in progress.
-fn limit(partitions: &[Partition], planned: Vec<Move>) -> Round {
+/// Selects the moves that fit beside the balancer's copies of the same or a higher priority.
+fn limit(Cluster { brokers, partitions }: &Cluster, planned: Vec<Move>) -> Round {
     // The keys are a broker and whether it is the sender.
     let costs = |it: &Partition, added: &[i32]| {
         let cost = it.bytes.clamp(COPY_COST[0], COPY_COST[1]);
         let ends = added.iter().flat_map(|to| [(Some(*to), false), (it.leader, true)]);
         Vec::from_iter(ends.map(|key| (key, cost)))
     };
-    let mut used = BTreeMap::<_, u64>::new();
-    // An operator's reassignment may be blocked for good, and must not keep a rebuild from starting.
-    let own = partitions.iter().filter(|it| it.mobility != Mobility::Fixed);
-    own.flat_map(|it| costs(it, &it.adding))
-        .for_each(|(key, cost)| *used.entry(key).or_default() += cost);
+    let mut used = BTreeMap::<_, [u64; Goal::ALL.len()]>::new();
+    let is_up = |id: &i32| {
+        brokers.iter().any(|it| it.id == *id && !matches!(it.state, State::Down | State::Lost))
+    };
+    for (it, goal) in partitions.iter().filter_map(|it| Some((it, it.goal?))) {
+        for (key, cost) in costs(it, &Vec::from_iter(it.adding.iter().copied().filter(is_up))) {
+            used.entry(key).or_default()[goal as usize] += cost;
+        }
+    }
     let (mut round, mut seen) = (Round::default(), BTreeSet::new());
     for next in planned {
         let partition = &partitions[next.partition];
@@ -131,17 +151,17 @@ fn limit(partitions: &[Partition], planned: Vec<Move>) -> Round {
             next.target.iter().copied().filter(|it| !partition.replicas.contains(it)),
         );
         let costs = costs(partition, &added);
-        // A rebuild may extend a reassignment that only waits for more in-sync replicas.
-        let is_idle = partition.adding.is_empty()
-            && (partition.removing.is_empty() || next.goal == Goal::Rebuild);
+        // A rebuild extends the move in progress, or replaces its lost destination.
+        let is_idle = partition.goal.is_none() || next.goal == Goal::Rebuild;
+        let taken = |key| used.get(key).map_or(0, |it| it[..=next.goal as usize].iter().sum());
         let fits = match next.goal {
             Goal::Leaders => round.moves.len() < LEADER_MOVES_MAX,
-            _ => costs
-                .iter()
-                .all(|(key, cost)| used.get(key).unwrap_or(&0) + cost <= BROKER_COST_MAX),
+            _ => costs.iter().all(|(key, cost)| taken(key) + cost <= BROKER_COST_MAX),
         };
         if seen.insert(next.partition) && is_idle && fits {
-            costs.into_iter().for_each(|(key, cost)| *used.entry(key).or_default() += cost);
+            costs
+                .into_iter()
+                .for_each(|(key, cost)| used.entry(key).or_default()[next.goal as usize] += cost);
             round.moves.push(next);
         } else {
             round.queued_moves += 1;

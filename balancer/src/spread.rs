@@ -76,7 +76,8 @@ enum Pass {
 }
 
 impl Pass {
-    /// The lowest, the best and the highest amount to move, or `None` if these brokers need no move.
+    /// The lowest, the best and the highest amount to move, or `None` if these brokers need no
+    /// move.
     fn amounts(self, from: &Deviation, to: &Deviation) -> Option<[f64; 3]> {
         let gap = from.amount - to.amount;
         if self == Self::Count {
@@ -149,8 +150,8 @@ impl Planner {
         })
     }
 
-    /// Whether `goal` would clearly reduce a large imbalance. One that racks or large partitions make
-    /// permanent must not keep the goal active, or every small change would cause a move.
+    /// Whether `goal` would clearly reduce a large imbalance. One that racks or large partitions
+    /// make permanent must not keep the goal active, or every small change would cause a move.
     pub(crate) fn is_worth_starting(&self, goal: Goal, threshold: u64) -> bool {
         let mut trial = self.clone();
         let is_unfinished = trial.spread(goal, threshold) == self.steps_max;
@@ -170,6 +171,10 @@ impl Planner {
     /// Plans the moves of [`Goal::Data`] or [`Goal::Leaders`], and returns their number.
     pub(crate) fn spread(&mut self, goal: Goal, threshold: u64) -> usize {
         let (mut candidates, mut exhausted) = (self.candidates(goal), BTreeSet::new());
+        let mut by_topic = BTreeMap::<_, i32>::new();
+        for it in self.partitions.iter().filter(|_| goal == Goal::Data) {
+            it.replicas.iter().for_each(|id| *by_topic.entry((it.topic, *id)).or_default() += 1);
+        }
         // An absent broker may be the one that should receive.
         let is_complete = !self.has_absent_broker();
         let passes = [Pass::Direct, Pass::Indirect, Pass::Count];
@@ -187,11 +192,20 @@ impl Planner {
                         return None;
                     }
                     let accepts = |index| self.can_move(goal, index, from.id, to.id);
-                    let Some(index) = take_closest(candidates.get_mut(&from.id)?, amounts, accepts)
-                    else {
+                    let held = candidates.get_mut(&from.id)?;
+                    let Some(any) = closest(held, amounts, accepts) else {
                         exhausted.insert((pass, from.id, to.id));
                         return None;
                     };
+                    // A topic's partitions have similar sizes, and must not all go to one broker.
+                    let count =
+                        |index: usize, id| by_topic.get(&(self.partitions[index].topic, id));
+                    let spreads = |index| {
+                        goal == Goal::Leaders || count(index, to.id) < count(index, from.id)
+                    };
+                    let position =
+                        closest(held, amounts, |it| spreads(it) && accepts(it)).unwrap_or(any);
+                    let (_, index) = held.remove(position);
                     let worse = if key(from) >= -key(to) { from } else { to };
                     Some((index, from.id, to.id, worse.describe(goal, pass == Pass::Count)))
                 })
@@ -201,6 +215,9 @@ impl Planner {
                 self.update(index, |it| it.replicas.sort_by_key(|id| *id != to));
             } else {
                 self.replace(index, from, to);
+                for (id, change) in [(from, -1), (to, 1)] {
+                    *by_topic.entry((self.partitions[index].topic, id)).or_default() += change;
+                }
             }
             self.add_move(index, goal, reason);
         }
@@ -220,7 +237,7 @@ impl Planner {
                 candidates.entry(*id).or_default().extend(amount.map(|it| (it, index)));
             }
         }
-        // Among equal partitions, the order of their indexes would move whole topics to one broker.
+        // Equal partitions are taken from all topics, not in the order of their indexes.
         for (id, held) in &mut candidates {
             held.sort_unstable_by_key(|(amount, index)| {
                 (*amount, index.wrapping_add(*id as usize).reverse_bits())
@@ -241,9 +258,9 @@ impl Planner {
     }
 }
 
-/// Removes the accepted partition whose amount is in the range and closest to `best`.
-fn take_closest(
-    sorted: &mut Vec<(u64, usize)>,
+/// The position of the accepted partition whose amount is in the range and closest to `best`.
+fn closest(
+    sorted: &[(u64, usize)],
     [lowest, best, highest]: [f64; 3],
     accepts: impl Fn(usize) -> bool,
 ) -> Option<usize> {
@@ -253,6 +270,5 @@ fn take_closest(
     let is_accepted = |at: &usize| accepts(sorted[*at].1);
     let found =
         (start..middle).rfind(is_accepted).into_iter().chain((middle..end).find(is_accepted));
-    let position = found.min_by_key(|at| sorted[*at].0.abs_diff(best as u64))?;
-    Some(sorted.remove(position).1)
+    found.min_by_key(|at| sorted[*at].0.abs_diff(best as u64))
 }

@@ -28,7 +28,7 @@ struct Model {
 }
 
 impl Model {
-    /// Broker `n` is in the rack with the `n`th letter of `racks`; `-` is no rack.
+    /// Broker `n` is in the rack with the `n`th character of `racks`; `-` is no rack.
     fn new(racks: &str, assignment: &[&[i32]]) -> Self {
         let broker = |(id, rack): (i32, char)| Broker {
             id,
@@ -60,7 +60,10 @@ impl Model {
         let round = self.balancer.step(&reported, &SETTINGS, Duration::from_secs(self.rounds));
         for Move { partition, target, goal, .. } in &round.moves {
             let it = &mut self.cluster.partitions[*partition];
-            assert!(it.adding.is_empty() && target.len() == it.replicas.len());
+            assert!(
+                (it.goal.is_none() || *goal == Goal::Rebuild) && target.len() == it.replicas.len()
+            );
+            it.goal = Some(*goal).filter(|it| *it != Goal::Leaders);
             it.adding = target.iter().copied().filter(|id| !it.replicas.contains(id)).collect();
             it.removing = it.replicas.iter().copied().filter(|id| !target.contains(id)).collect();
             assert!(it.adding.len() <= 1 || *goal == Goal::Rebuild);
@@ -89,6 +92,7 @@ impl Model {
                     idle = 0;
                     if self.below(3) > 0 {
                         let it = &mut self.cluster.partitions[index];
+                        it.goal = None;
                         (it.adding, it.removing, it.leader) =
                             (vec![], vec![], Some(it.replicas[0]));
                     }
@@ -297,4 +301,53 @@ fn leaders_move_only_after_a_lasting_imbalance() {
     model.cluster.partitions.iter_mut().for_each(|it| it.traffic = 5_000_000);
     assert_eq!([(); 5].map(|()| model.step().len()), [0, 0, 0, 2, 0]);
     assert_eq!(model.copied, 0);
+}
+
+#[test]
+fn a_rebuild_waits_neither_for_other_goals_nor_for_one_destination() {
+    let mut model = Model::new("----", &[&[0, 1][..]; 12]);
+    assert_eq!(model.step().len(), 2);
+    model.set(State::Lost, &[1]);
+    assert_eq!(Vec::from_iter(model.step().iter().map(|it| it.goal)), [Goal::Rebuild; 2]);
+
+    let mut model =
+        Model::new("-------", &[&[0, 5][..], &[1, 5], &[2, 5], &[3, 5], &[4, 5]].repeat(9));
+    model.set(State::Lost, &[5]);
+    assert_eq!(model.step().len(), 10);
+    model.set(State::Lost, &[6]);
+    model
+        .cluster
+        .partitions
+        .iter_mut()
+        .filter(|it| it.adding != [6])
+        .for_each(|it| (it.goal, it.mobility) = (None, Mobility::Fixed));
+    assert!(!model.step().is_empty(), "a lost destination is replaced");
+}
+
+#[test]
+fn a_disk_is_relieved_with_small_replicas_if_they_suffice() {
+    let mut model = Model::new("--", &[&[0][..]; 42]);
+    model.cluster.partitions.iter_mut().for_each(|it| it.mobility = Mobility::Pinned);
+    model.cluster.partitions[0].bytes = 40 * GIB;
+    model.settle();
+    assert_eq!(model.copied, 6 * GIB);
+}
+
+#[test]
+fn a_new_broker_gets_a_part_of_each_topic() {
+    let mut model = Model::new("----", &[&[0][..], &[1], &[2]].repeat(12));
+    for (index, it) in model.cluster.partitions.iter_mut().enumerate() {
+        (it.topic, it.bytes) = (index / 12, [40, 15, 2][index / 12] * GIB / 10);
+    }
+    model.settle();
+    let counts = [0, 1, 2].map(|topic| model.by_broker(|it, _| u64::from(it.topic == topic))[3]);
+    assert!(counts.iter().all(|it| (1..=5).contains(it)), "{counts:?}");
+}
+
+#[test]
+fn a_drain_that_would_fill_a_disk_is_refused() {
+    let mut model = Model::new("--", &[&[0][..]; 9]);
+    model.set(State::Draining, &[0]);
+    model.cluster.brokers[1].other_bytes = 85 * GIB;
+    assert_eq!(plan(model.cluster, &[1; 9], false), Err(PlanError::NoSpace(5, 1)));
 }

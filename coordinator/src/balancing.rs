@@ -37,6 +37,8 @@ pub(crate) struct Balancing {
     /// The last round; `None` before the first.
     round: Option<Round>,
     loads: Vec<BrokerLoad>,
+    /// Whether a broker or the balancer's state has changed since the last round.
+    is_outdated: bool,
     /// The number of moves by goal, and by whether they were started or else cancelled.
     counts: BTreeMap<(String, bool), u64>,
 }
@@ -89,7 +91,8 @@ impl Config {
         10 * self.interval
     }
 
-    /// How long a restarted broker is left out, and leaders may be unbalanced; 10 minutes by default.
+    /// How long a restarted broker is left out, and leaders may be unbalanced; 10 minutes by
+    /// default.
     fn settle_time(&self) -> Duration {
         20 * self.interval
     }
@@ -128,6 +131,7 @@ impl Controller {
         loop {
             self.node.world.sleep(tick).await;
             let view = self.balancer_view();
+            is_busy |= std::mem::take(&mut self.balancing.borrow_mut().is_outdated);
             let interval = if is_busy { view.config.interval / 10 } else { view.config.interval };
             tick = interval.min(TICK_MAX);
             let has_reports = view.now.since(view.since) >= view.config.interval;

@@ -83,7 +83,7 @@ impl Controller {
     /// Like [`Self::step`], at the Unix time `now_ms` in milliseconds.
     #[expect(clippy::too_many_lines, reason = "one arm for each command")]
     pub fn step_at(&self, now_ms: i64, command: Command, image: &Image, seed: u64) -> Decision {
-        let mut draft = Draft::new(self, image, seed);
+        let mut draft = Draft { now_ms, ..Draft::new(self, image, seed) };
         let reply = match command {
             Command::CreateTopics(topics, mode) => {
                 Reply::CreateTopics(draft.create_topics(topics, mode))
@@ -187,6 +187,10 @@ impl Controller {
                 draft.recover_replicas(broker, &partitions);
                 Reply::Noted
             }
+            Command::RecoverBroker(broker) => {
+                draft.recover_broker(broker);
+                Reply::Noted
+            }
             // The balancer handles these from its memory.
             Command::ReportLoad(_) | Command::DescribeBalancer(_) => Reply::Noted,
             Command::DescribeSettings => {
@@ -218,6 +222,8 @@ struct Draft<'a> {
     image: Image,
     records: Vec<Record>,
     seed: seed::Seed,
+    /// The Unix time in milliseconds.
+    now_ms: i64,
     /// The number of partitions that each broker leads; computed lazily.
     leaderships: Option<BTreeMap<BrokerId, usize>>,
 }
@@ -226,7 +232,14 @@ impl<'a> Draft<'a> {
     fn new(controller: &'a Controller, image: &Image, seed: u64) -> Self {
         // Mix in the metadata version so that a repeated seed does not repeat topic ids.
         let seed = seed::Seed::new(seed, image.version());
-        Self { controller, image: image.clone(), records: Vec::new(), seed, leaderships: None }
+        Self {
+            controller,
+            image: image.clone(),
+            records: Vec::new(),
+            seed,
+            now_ms: 0,
+            leaderships: None,
+        }
     }
 
     /// Adds a record to the decision and applies it to the draft image.

@@ -95,6 +95,8 @@ pub struct MoveStatus {
     pub copied_bytes: u64,
     /// The remaining time at the rate so far; `None` unless the copy is gaining on the leader.
     pub seconds_left: Option<u64>,
+    /// What stops or slows the copy, if that is known.
+    pub obstacle: Option<String>,
 }
 
 /// Why a goal cannot be reached.
@@ -106,7 +108,7 @@ pub struct StallStatus {
     pub reason: String,
 }
 
-/// A broker's load in the balancer's last round. Moves in progress count as complete.
+/// A broker's load in the balancer's last round. Replicas that it is still copying do not count.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BrokerLoad {
@@ -120,9 +122,9 @@ pub struct BrokerLoad {
     pub is_measured: bool,
     /// The number of its replicas.
     pub replicas: usize,
-    /// Their size.
+    /// Their size, as their leaders last reported it.
     pub bytes: u64,
-    /// The traffic of the partitions whose preferred leader it is, in bytes per second.
+    /// The traffic of the partitions that it leads, in bytes per second.
     pub leader_traffic: u64,
     /// The size of its disk; 0 if unknown.
     pub capacity_bytes: u64,

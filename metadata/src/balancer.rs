@@ -1,6 +1,6 @@
 //! The balancer's part of the metadata, and the commands that concern it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::rc::Rc;
 
@@ -21,6 +21,8 @@ pub enum BalancerRecord {
     Pinned(TopicPartition, bool),
     /// The partition's current reassignment is the balancer's, or an operator has taken it over.
     Move(TopicPartition, Option<BalancerMove>),
+    /// A quorum recovery went ahead without this broker, or the broker has since rejoined.
+    Lost(BrokerId, bool),
 }
 
 /// Why and when the balancer started a reassignment.
@@ -45,6 +47,8 @@ pub struct BalancerState {
     pub is_paused: bool,
     /// When each broker's maintenance ends or has ended, in Unix milliseconds.
     pub maintenance: Rc<BTreeMap<BrokerId, i64>>,
+    /// The brokers that no recovery waits for, and whose unassigned logs are not adopted.
+    pub lost: Rc<BTreeSet<BrokerId>>,
     pinned: SortedMap<TopicPartition, ()>,
     moves: SortedMap<TopicPartition, BalancerMove>,
 }
@@ -80,6 +84,8 @@ impl BalancerState {
             BalancerRecord::Maintenance(id, None) => {
                 _ = Rc::make_mut(&mut self.maintenance).remove(id);
             }
+            BalancerRecord::Lost(id, true) => _ = Rc::make_mut(&mut self.lost).insert(*id),
+            BalancerRecord::Lost(id, false) => _ = Rc::make_mut(&mut self.lost).remove(id),
             BalancerRecord::Pinned(id, true) => _ = self.pinned.insert(*id, ()),
             BalancerRecord::Pinned(id, false) => _ = self.pinned.remove(id),
             BalancerRecord::Move(id, Some(it)) => _ = self.moves.insert(*id, it.clone()),
@@ -104,6 +110,7 @@ impl BalancerState {
             .chain(
                 self.maintenance.iter().map(|(id, ms)| BalancerRecord::Maintenance(*id, Some(*ms))),
             )
+            .chain(self.lost.iter().map(|id| BalancerRecord::Lost(*id, true)))
             .chain(self.pinned().map(|id| BalancerRecord::Pinned(id, true)))
             .chain(self.moves().map(|(id, it)| BalancerRecord::Move(id, Some(it.clone()))))
     }

@@ -149,6 +149,9 @@ pub enum Command {
     /// After a quorum recovery, report the logs that a broker has although the metadata does not
     /// assign them to it, so that they take part in the first election.
     RecoverReplicas(BrokerId, Vec<TopicPartition>),
+    /// After a quorum recovery, register a broker that the recovered metadata lacks as fenced, so
+    /// that the first elections wait for it.
+    RecoverBroker(super::record::BrokerRecord),
 }
 
 impl Command {

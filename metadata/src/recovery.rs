@@ -7,6 +7,7 @@
 
 use protocol::{BrokerId, LeaderEpoch, Offset, TopicId, formats};
 
+use crate::balancer::BalancerRecord;
 use crate::record::{BrokerRecord, BrokerState, PartitionRecord};
 use crate::{Image, Partition, Record};
 
@@ -54,6 +55,20 @@ pub fn missing_brokers(image: &Image) -> impl Iterator<Item = BrokerId> {
             && generation(it.served) < current
     };
     image.brokers().filter(is_missing).map(|it| it.broker)
+}
+
+/// The other brokers, for `own` to keep. The fields that change with each restart are cleared.
+pub fn known_peers(image: &Image, own: BrokerId) -> impl Iterator<Item = Record> {
+    let peers =
+        image.brokers().filter(move |it| it.broker != own && image.formats() >= formats::BALANCER);
+    peers.map(|it| {
+        Record::BrokerRegistered(BrokerRecord {
+            epoch: 0,
+            served: 0,
+            state: BrokerState::Fenced,
+            ..it.clone()
+        })
+    })
 }
 
 /// An upper bound on the leader epochs from before the last recovery, for a partition that is now
@@ -130,6 +145,11 @@ pub fn first_image(
             }),
             other => other,
         });
+    }
+    if image.formats() >= formats::BALANCER {
+        records.extend(
+            lost_brokers.iter().map(|it| Record::Balancer(BalancerRecord::Lost(*it, true))),
+        );
     }
     let skipped = generation.saturating_sub(self::generation(image.version().get())).max(1);
     let next = image.next_producer_id().checked_add(i64::from(skipped) << PRODUCER_ID_BITS)?;

@@ -262,7 +262,9 @@ impl Rule {
             matches!(self.mode, RuleMode::Upgrade | RuleMode::Downgrade | RuleMode::UpDown);
         let has_two_actions = self.on_success.contains(',') || self.on_failure.contains(',');
         if !has_valid_name {
-            Some("needs a name of up to 256 letters, digits, _ or -, with a letter or _ first")
+            Some(
+                "needs a name of up to 256 alphanumeric characters, _ or -, with no digit or - first",
+            )
         } else if self.r#type.is_empty() {
             Some("has no type")
         } else if is_migration && !migrates {

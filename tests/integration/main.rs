@@ -13,6 +13,7 @@ mod acks_zero;
 mod acls;
 mod admin;
 mod authentication;
+mod balancer;
 mod batches;
 mod cli;
 mod client_quotas;

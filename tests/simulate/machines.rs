@@ -102,7 +102,7 @@ pub(crate) struct Machines {
     storage_shards: Rc<RefCell<BTreeMap<u8, usize>>>,
     /// The size of the brokers' journal files.
     pub(crate) ring_file_bytes: u64,
-    /// The rack of each broker, one letter each.
+    /// The rack of each broker, one character each.
     pub(crate) racks: &'static str,
     /// Broker settings that replace the defaults.
     pub(crate) settings: Vec<(&'static str, u64)>,

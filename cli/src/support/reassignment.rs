@@ -62,8 +62,8 @@ impl Reassignment {
         }
         let rate = throttle.map_or(COPY_BYTES_PER_SECOND, |rate| rate.0);
         print_moves(&moves, rate.clamp(1, COPY_BYTES_PER_SECOND), out)?;
-        // The controller does not pin a partition for leaving a cordoned broker. A topic that leaves a
-        // broker on its own must stay pinned, or the balancer would move it back.
+        // The controller does not pin a partition for leaving a cordoned broker. A topic that
+        // leaves a broker on its own must stay pinned, or the balancer would move it back.
         let unpins = goal.drain.is_empty()
             || goal.topics.is_empty() && (goal.balance || goal.replication_factor.is_some());
         Ok(Self { moves, drain: goal.drain.clone(), throttle, unpins })

@@ -347,14 +347,18 @@ impl ClusterHealth {
         for BrokerStatus { id, is_up, is_cordoned, replicas, .. } in self.brokers.clone() {
             let decommission = format!("corelog cluster decommission {id}");
             if !is_up {
-                let remedy = format!("{BRING_BACK}; to remove it, run '{decommission}'");
+                let remedy = format!(
+                    "{BRING_BACK}; to remove it, run '{decommission}'; 'corelog cluster balancer \
+                     status' shows whether its replicas are being rebuilt"
+                );
                 self.add(Severity::Warning, "broker_down", format!("broker {id} is down"), &remedy);
             } else if self.unreachable_brokers.contains(&id) {
                 let message = format!("broker {id} does not respond");
                 let remedy = "check that it runs and that its advertised address is reachable";
                 self.add(Severity::Warning, "broker_unreachable", message, remedy);
             } else if replicas == 0 && is_in_use && !is_cordoned {
-                let remedy = "'corelog cluster reassign' moves its share of the partitions to it";
+                let remedy = "'corelog cluster balancer status' shows whether its share is on the \
+                              way, and 'corelog cluster reassign' moves what fits at once";
                 self.add(
                     Severity::Notice,
                     "broker_empty",

@@ -5,7 +5,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use balancer::{Mobility, State, TooFewBrokers};
+use balancer::{Mobility, PlanError, State};
 use inspect::balancer::{BalancerQuery, BalancerReport};
 use inspect::cluster::BrokerStatus;
 use metadata::topic_name::INTERNAL;
@@ -224,6 +224,7 @@ fn plan(
             "replication factor {factor} must be between 1 and the number of available brokers ({most})"
         ));
     }
+    let mut topics = BTreeMap::new();
     let model =
         |ReplicaAssignment { partition: (topic, index), replicas, bytes }: &ReplicaAssignment| {
             let is_selected = goal.topics.is_empty() || goal.topics.contains(topic);
@@ -234,7 +235,9 @@ fn plan(
                 let free = available.iter().filter(|id| !replicas.contains(id)).count();
                 factor = factor.max(replicas.len().min(kept + free));
             }
+            let next = topics.len();
             let partition = balancer::Partition {
+                topic: *topics.entry(topic.clone()).or_insert(next),
                 replicas: replicas.clone(),
                 bytes: *bytes,
                 traffic: load.traffic.get(topic).and_then(|it| it.get(index)).copied().unwrap_or(0),
@@ -246,13 +249,17 @@ fn plan(
     let (models, factors): (_, Vec<_>) = partitions.iter().map(model).unzip();
     let targets =
         balancer::plan(balancer::Cluster { brokers, partitions: models }, &factors, goal.balance);
-    let targets = targets.map_err(|TooFewBrokers(at)| {
-        let ((topic, index), count) = (&partitions[at].partition, factors[at]);
-        format!(
-            "partition {index} of topic {topic:?} has {count} replicas, but too few brokers remain \
-             to hold them; add a broker, or lower the replication factor"
-        )
-    })?;
+    let targets = targets.map_err(|error| {
+ let (PlanError::TooFewBrokers(at) | PlanError::NoSpace(at, _)) = error;
+ let ((topic, index), count) = (&partitions[at].partition, factors[at]);
+ let problem = match error {
+  PlanError::TooFewBrokers(_) => "too few brokers remain to hold them (any that is down, cordoned or in maintenance takes none)".to_owned(),
+  PlanError::NoSpace(_, id) => format!("the disk of broker {id} would be over 90 % full"),
+ };
+ format!(
+            "partition {index} of topic {topic:?} needs {count} replicas, but {problem}; add a \
+             broker, or lower the replication factor")
+})?;
     let moved = partitions.iter().zip(targets).filter(|(from, to)| from.replicas != *to);
     Ok(moved.map(|(from, to)| PlannedMove { current: from.clone(), to }).collect())
 }
@@ -270,7 +277,7 @@ fn blocker(
         let start = down.map_or_else(|| "its brokers".to_owned(), |id| format!("broker {id}"));
         return Some(format!(
             "the partition has no leader to copy from; start {start}, or accept the loss of its \
-             records with 'corelog cluster elect --unclean {topic}:{index}'"
+             records (their size is unknown) with 'corelog cluster elect --unclean {topic}:{index}'"
         ));
     }
     if let Some(id) = ongoing.adding.iter().find(is_down) {

@@ -47,7 +47,7 @@ impl View {
     }
 }
 
-fn is_down(image: &Image, id: BrokerId) -> bool {
+pub(super) fn is_down(image: &Image, id: BrokerId) -> bool {
     image.broker(id).is_none_or(|it| it.state == BrokerState::Fenced)
         || image.disk_state(id) == DiskState::Failed
 }
@@ -59,6 +59,9 @@ pub(super) struct BrokerHistory {
     /// When it last came back.
     restarted_at: Option<Nanos>,
     reported_at: Option<Nanos>,
+    /// When one of its copies last started, got a leader or changed its size. A throttle can serve
+    /// them one after the other.
+    progressed_at: Option<Nanos>,
     pub(super) capacity_bytes: u64,
     pub(super) other_bytes: u64,
 }
@@ -72,8 +75,8 @@ pub(super) struct PartitionHistory {
     /// In bytes per second.
     pub(super) traffic: f64,
     growth: f64,
-    /// The size of each new replica, and when it last changed.
-    copies: BTreeMap<BrokerId, (u64, Nanos)>,
+    /// The size of each new replica.
+    copies: BTreeMap<BrokerId, u64>,
     /// When each broker last gained or lost a replica.
     moved_at: BTreeMap<BrokerId, Nanos>,
     reordered_at: Option<Nanos>,
@@ -90,9 +93,11 @@ impl PartitionHistory {
             let seconds = now.since(then).as_secs_f64();
             self.covered = (self.covered + seconds).min(window.as_secs_f64()).max(seconds);
             self.traffic += (transferred as f64 - self.traffic * seconds) / self.covered;
-            // Growth starts from 0, because one burst must not be projected over an hour.
+            // Growth is projected over an hour. It starts from 0 and has a longer window, so that
+            // neither one burst nor the time between two retention checks counts as a trend.
             let grown = load.bytes as f64 - last.bytes as f64;
-            self.growth += (grown - self.growth * seconds) / window.as_secs_f64().max(seconds);
+            self.growth +=
+                (grown - self.growth * seconds) / (4 * window).as_secs_f64().max(seconds);
         }
     }
 }
@@ -116,6 +121,10 @@ impl Balancing {
     /// Notes the times of the changes in `records`, which were just committed after `before`.
     pub(crate) fn observe(&mut self, before: &Image, records: &[Record], now: Nanos) {
         for record in records {
+            self.is_outdated |= matches!(
+                record,
+                Record::Balancer(_) | Record::BrokerRegistered(_) | Record::BrokerRemoved { .. }
+            );
             match record {
                 Record::BrokerRegistered(new) => {
                     let (old, history) =
@@ -139,6 +148,11 @@ impl Balancing {
                 Record::BrokerRemoved { broker } => _ = self.brokers.remove(broker),
                 Record::Partition(new) if before.formats() >= protocol::formats::BALANCER => {
                     let old = before.partition(new.topic, new.index);
+                    for id in new.adding.iter().filter(|_| {
+                        old.is_some_and(|it| it.leader != new.leader || it.target.is_empty())
+                    }) {
+                        self.brokers.entry(*id).or_default().progressed_at = Some(now);
+                    }
                     let Some(old) = old.filter(|it| *it.replicas != *new.replicas) else {
                         continue;
                     };
@@ -177,9 +191,9 @@ impl Balancing {
                 history.add_sample(view.now, *load, view.config.rate_window());
             }
             if partition.adding.contains(&report.broker)
-                && history.copies.get(&report.broker).is_none_or(|it| it.0 != load.bytes)
+                && history.copies.insert(report.broker, load.bytes) != Some(load.bytes)
             {
-                history.copies.insert(report.broker, (load.bytes, view.now));
+                broker.progressed_at = Some(view.now);
             }
         }
     }
@@ -218,8 +232,8 @@ impl Balancing {
         Some(self.partitions.get(&id)?.last?.1.bytes)
     }
 
-    /// The size of the smallest new replica, and when it last changed. `None` until all have reported.
-    pub(super) fn copied(&self, id: TopicPartition, partition: &Partition) -> Option<(u64, Nanos)> {
+    /// The size of the smallest new replica. `None` until all have reported.
+    pub(super) fn copied(&self, id: TopicPartition, partition: &Partition) -> Option<u64> {
         let copies = &self.partitions.get(&id)?.copies;
         partition.adding.iter().map(|it| copies.get(it).copied()).min()?
     }
@@ -248,30 +262,35 @@ impl Balancing {
         let mut copying =
             partition.adding.iter().filter(|it| !partition.in_sync.contains(it)).peekable();
         copying.peek().and(partition.leader)?;
+        let is_early = self.copied(id, partition).map(|it| it < self.bytes(id).unwrap_or(0) / 2);
         for &broker in copying {
-            let failed_at =
-                self.brokers.get(&broker).and_then(|it| it.failed_at).unwrap_or(view.since);
-            // A quick restart keeps what has been copied.
-            if is_down(image, broker) && view.now.since(failed_at) > config.report_timeout() {
-                return Some(format!("broker {broker} is down"));
+            let history = self.brokers.get(&broker).copied().unwrap_or_default();
+            let elapsed = |start: Option<Nanos>| view.now.since(start.unwrap_or(view.since));
+            if is_down(image, broker) {
+                // A restart keeps what has been copied.
+                let timeout = if is_early == Some(false) {
+                    config.rebuild_delay
+                } else {
+                    config.report_timeout()
+                };
+                if elapsed(history.failed_at) > timeout {
+                    return Some(format!("broker {broker} is down"));
+                }
             } else if image.disk_state(broker).needs_space() {
                 return Some(format!("the disk of broker {broker} is over 90 % full"));
             } else if image.is_cordoned(broker) {
                 return Some(format!("broker {broker} is cordoned"));
+            } else if elapsed(history.progressed_at.max(history.restarted_at))
+                > config.settle_time().max(PROGRESS_TIMEOUT_MIN)
+            {
+                return Some(format!("no copy to broker {broker} makes progress"));
             }
         }
-        let copied = self.copied(id, partition);
         let mut removing = partition.replicas.iter().filter(|it| !partition.target.contains(it));
-        if details.goal == Goal::Rebuild.name()
-            && removing.all(|it| !is_down(image, *it))
-            && copied.is_some_and(|(bytes, _)| bytes < self.bytes(id).unwrap_or(0) / 2)
-        {
-            return Some("the lost broker has returned".to_owned());
-        }
-        let started = self.partitions.get(&id).and_then(|it| it.moved_at.values().max().copied());
-        let progressed_at = copied.map(|it| it.1).or(started).unwrap_or(view.since);
-        (view.now.since(progressed_at) > config.settle_time().max(PROGRESS_TIMEOUT_MIN))
-            .then(|| "the copy makes no progress".to_owned())
+        let is_needless = details.goal == Goal::Rebuild.name()
+            && is_early == Some(true)
+            && removing.all(|it| !is_down(image, *it));
+        is_needless.then(|| "the lost broker has returned".to_owned())
     }
 
     fn broker_model(&self, view: &View, broker: &metadata::Broker) -> balancer::Broker {
@@ -300,6 +319,7 @@ impl Balancing {
         id: TopicPartition,
         it: &Partition,
         configured_min: u32,
+        topic: usize,
     ) -> balancer::Partition {
         let (history, state) = (self.partitions.entry(id).or_default(), view.image.balancer());
         let is_recent = |at: Nanos| view.now.since(at) < view.config.horizon();
@@ -323,6 +343,10 @@ impl Balancing {
         };
         let removing = ids(it.replicas.iter().filter(|id| !replicas.contains(id)));
         balancer::Partition {
+            topic,
+            goal: state
+                .move_of(id)
+                .and_then(|it| Goal::ALL.into_iter().find(|goal| goal.name() == it.goal)),
             replicas: ids(replicas),
             bytes: history.last.map_or(0, |(_, load)| load.bytes),
             growth: (history.growth * view.config.horizon().as_secs_f64()) as i64,
@@ -357,7 +381,7 @@ impl Controller {
         }));
         let (mut partitions, mut ids) = (Vec::new(), Vec::new());
         let key = topic_key("min.insync.replicas").expect("the table of topic configs has it");
-        for topic in image.topics().filter(|_| brokers.len() > 1) {
+        for (number, topic) in image.topics().enumerate().filter(|_| brokers.len() > 1) {
             let min = self
                 .rules
                 .layers(image)
@@ -368,12 +392,17 @@ impl Controller {
                 .unwrap_or(1);
             for (index, partition) in topic.indexed() {
                 let id = TopicPartition { topic: topic.id, index };
-                let model = self.balancing.borrow_mut().partition_model(view, id, partition, min);
-                for (position, broker) in model.replicas.iter().enumerate() {
-                    let Ok(at) = loads.binary_search_by_key(broker, |it| it.id) else { continue };
+                let model =
+                    self.balancing.borrow_mut().partition_model(view, id, partition, min, number);
+                for broker in partition.replicas.iter().filter(|it| !partition.adding.contains(it))
+                {
+                    let Ok(at) = loads.binary_search_by_key(&broker.get(), |it| it.id) else {
+                        continue;
+                    };
                     loads[at].replicas += 1;
                     loads[at].bytes += model.bytes;
-                    loads[at].leader_traffic += if position == 0 { model.traffic } else { 0 };
+                    loads[at].leader_traffic +=
+                        if partition.leader == Some(*broker) { model.traffic } else { 0 };
                 }
                 partitions.push(model);
                 ids.push(id);

@@ -8,7 +8,7 @@ use inspect::balancer::{BalancerReport, BrokerLoad, MoveStatus, StallStatus};
 use metadata::Image;
 use openmetrics::Page;
 
-use super::model::{Condition, View, ids};
+use super::model::{Condition, View, ids, is_down};
 use super::{Balancing, Mode};
 use crate::controller::Controller;
 use crate::rules::BalancerAction;
@@ -77,11 +77,23 @@ impl Balancing {
     fn move_statuses(&self, view: &View) -> impl Iterator<Item = MoveStatus> {
         view.moves().map(|(id, partition, details)| {
             let total_bytes = self.bytes(id).unwrap_or(details.bytes);
-            let copied_bytes = self.copied(id, partition).map_or(0, |it| it.0).min(total_bytes);
+            let copied_bytes = self.copied(id, partition).unwrap_or(0).min(total_bytes);
             let (left, seconds) =
                 (total_bytes - copied_bytes, (view.now_ms - details.started_ms) as f64 / 1e3);
             let gained = details.bytes.checked_sub(left).filter(|it| *it > 0 && copied_bytes > 0);
+            let configs = view.image.topic(id.topic).into_iter().flat_map(|it| &it.configs);
+            let mut throttles =
+                configs.filter(|it| it.0.ends_with(".throttled.replicas") && !it.1.is_empty());
+            let obstacle = match partition.adding.iter().find(|it| is_down(&view.image, **it)) {
+                Some(broker) => Some(format!("broker {broker} is down")),
+                None if partition.leader.is_none() => Some("no leader".to_owned()),
+                None => None,
+            };
+            let gained = gained.filter(|_| obstacle.is_none());
             MoveStatus {
+                obstacle: obstacle.or_else(|| {
+                    throttles.next().map(|_| "the topic has a replication throttle".to_owned())
+                }),
                 topic: view.image.topic(id.topic).map(|it| it.name.to_string()).unwrap_or_default(),
                 partition: id.index.get(),
                 from: ids(partition.replicas.iter().filter(|it| !partition.target.contains(it))),
@@ -99,7 +111,8 @@ impl Balancing {
         let acts = view.config.mode != Mode::Off && !view.image.balancer().is_paused;
         let note = match self.condition(view, id) {
             Condition::Maintenance(left) => {
-                Some(format!("in maintenance for another {}", rounded(left)))
+                let down = if is_down(&view.image, id) { "down; " } else { "" };
+                Some(format!("{down}in maintenance for another {}", rounded(left)))
             }
             _ if view.image.brokers().nth(1).is_none() => {
                 Some("not measured, because it is the only broker".to_owned())

@@ -29,13 +29,15 @@ impl Controller {
         image: &Image,
     ) -> Vec<Record> {
         let (before, now) = (planned.balancer(), image.balancer());
-        let is_current = !now.is_paused
-            && now.maintenance == before.maintenance
-            && image.brokers().eq(planned.brokers());
+        let is_current = !now.is_paused && now.maintenance == before.maintenance;
         let mut draft = Draft::new(self, image, 0);
         actions.retain(|action| {
             let id = action.partition;
+            let replicas =
+                image.partition(id.topic, id.index).into_iter().flat_map(|it| &it.replicas);
+            let mut involved = replicas.chain(action.target.iter().flatten());
             is_current
+                && involved.all(|it| image.broker(*it) == planned.broker(*it))
                 && image.partition(id.topic, id.index) == planned.partition(id.topic, id.index)
                 && (now.is_pinned(id), now.move_of(id))
                     == (before.is_pinned(id), before.move_of(id))

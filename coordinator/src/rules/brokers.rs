@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use metadata::balancer::BalancerRecord;
 use metadata::config::broker_key;
 use metadata::control::{Lost, Registration};
 use metadata::record::{BrokerRecord, BrokerState, Record, Resource};
@@ -143,6 +144,9 @@ impl Draft<'_> {
             if state == BrokerState::Serving && self.image.formats() >= formats::REGISTRATIONS {
                 record.served = epoch;
             }
+            if self.image.balancer().lost.contains(&broker) {
+                self.add_record(Record::Balancer(BalancerRecord::Lost(broker, false)));
+            }
             self.add_record(Record::BrokerRegistered(record));
             for policy in self.policies_where(|partition| partition.replicas.contains(&broker)) {
                 self.update_partition(policy, |_| {});
@@ -215,6 +219,9 @@ impl Draft<'_> {
             self.add_record(Record::ConfigCleared { resource: resource.clone(), key });
         }
         self.add_record(Record::BrokerRemoved { broker });
+        if self.is_recovering() {
+            self.add_record(Record::Balancer(BalancerRecord::Lost(broker, true)));
+        }
         Ok(())
     }
 }

@@ -77,13 +77,14 @@ impl Draft<'_> {
                          --lost-brokers.",
                     );
                 }
-                let Some(winner) =
-                    partition.replicas.iter().copied().find(|it| self.is_active(*it))
-                else {
-                    return reject(
-                        ErrorCode::EligibleLeadersNotAvailable,
-                        "No replica of the partition is alive.",
-                    );
+                let Some(winner) = self.unclean_candidate(policy.id) else {
+                    let message = if partition.adding.iter().any(|it| self.is_active(*it)) {
+                        "Only a partial copy of the balancer is alive. To elect it, first reassign \
+                         the partition to its broker."
+                    } else {
+                        "No replica of the partition is alive."
+                    };
+                    return reject(ErrorCode::EligibleLeadersNotAvailable, message);
                 };
                 // The winner's log becomes authoritative; other replicas may have to truncate.
                 self.update_partition(policy, |record| {

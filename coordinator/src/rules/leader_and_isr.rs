@@ -77,6 +77,16 @@ impl Draft<'_> {
         policies
     }
 
+    /// The first active replica. One that the balancer is adding does not count: it may be empty,
+    /// and its election would complete the move and delete the log that it was copying.
+    pub(super) fn unclean_candidate(&self, id: TopicPartition) -> Option<BrokerId> {
+        let partition = self.image.partition(id.topic, id.index)?;
+        let is_partial = |it: &BrokerId| {
+            partition.adding.contains(it) && self.image.balancer().move_of(id).is_some()
+        };
+        partition.replicas.iter().copied().find(|it| self.is_active(*it) && !is_partial(it))
+    }
+
     /// Applies `change` to a partition, recomputes its leader and ISR, and adds a record if
     /// anything changed.
     pub(super) fn update_partition(
@@ -87,7 +97,10 @@ impl Draft<'_> {
         let id = policy.id;
         let Some(partition) = self.image.partition(id.topic, id.index) else { return };
         // After a quorum recovery, wait for the most complete log instead of electing any replica.
-        let unclean = policy.unclean && !metadata::recovery::awaits_log_ends(partition);
+        let unclean = policy.unclean
+            && !metadata::recovery::awaits_log_ends(partition)
+            && (self.image.balancer().move_of(id).is_none()
+                || self.unclean_candidate(id).is_some());
         let policy = PartitionPolicy { unclean, ..policy };
         let before = partition.to_record(id.topic, id.index);
         let mut after = before.clone();

@@ -20,10 +20,18 @@ impl Draft<'_> {
         count: usize,
         factor: usize,
     ) -> Result<Vec<Vec<BrokerId>>, CommandError> {
-        // Brokers with disk problems get replicas only if the others are too few.
+        // Brokers in maintenance or with disk problems get replicas only if the others are too few.
         let choices: [fn(DiskState) -> bool; 2] =
             [|disk| disk == DiskState::Healthy, DiskState::is_writable];
-        let mut rings = choices.into_iter().map(|accepts| self.ring(accepts));
+        let mut rings = choices.into_iter().flat_map(|accepts| {
+            let (all, maintenance) = (self.ring(accepts), &self.image.balancer().maintenance);
+            let present = all
+                .iter()
+                .filter(|it| maintenance.get(&it.0) <= Some(&self.now_ms))
+                .cloned()
+                .collect();
+            [present, all]
+        });
         let brokers = rings.find(|it| it.len() >= factor).unwrap_or_else(|| self.ring(|_| true));
         if factor > brokers.len() {
             return Err(self.too_few_brokers(factor, brokers.len()));

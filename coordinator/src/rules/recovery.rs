@@ -1,10 +1,13 @@
 //! Elects the first leaders after a quorum recovery from the replicas' logs, like the unclean
 //! recovery of KIP-966. The recovered ISRs may be outdated, so they are not used.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use metadata::control::LogEnd;
-use metadata::record::{BoundaryKind, DeferredMarker, LogBoundary, PartitionRecord, Record};
+use metadata::record::{
+    BoundaryKind, BrokerRecord, BrokerState, DeferredMarker, LogBoundary, PartitionRecord, Record,
+};
 use metadata::recovery::{LEADER_EPOCH_STEP, awaits_log_ends, missing_brokers};
 use metadata::remote::objects::Namespace;
 use protocol::{BrokerId, LeaderEpoch, TopicPartition, formats};
@@ -46,9 +49,34 @@ impl Draft<'_> {
         }
     }
 
+    /// Whether partitions wait for their first election, and the balancer may have moved them.
+    pub(super) fn is_recovering(&self) -> bool {
+        let topics = self.image.topics().chain(self.image.deleted_topics().map(|it| &it.topic));
+        self.image.formats() >= formats::BALANCER
+            && topics.flat_map(|it| &it.partitions).any(awaits_log_ends)
+    }
+
+    pub(super) fn recover_broker(&mut self, record: BrokerRecord) {
+        let is_known = self
+            .image
+            .brokers()
+            .any(|it| it.broker == record.broker || it.directory == record.directory);
+        if !is_known && !self.image.balancer().lost.contains(&record.broker) && self.is_recovering()
+        {
+            self.add_record(Record::BrokerRegistered(BrokerRecord {
+                state: BrokerState::Fenced,
+                ..record
+            }));
+        }
+    }
+
     /// Makes `broker` a replica of waiting partitions whose logs it has, which may have moved to it
     /// after the recovered metadata was saved. The election decides whether it stays one.
     pub(super) fn recover_replicas(&mut self, broker: BrokerId, partitions: &[TopicPartition]) {
+        // A leader may have been elected without its logs, which would now be truncated.
+        if self.image.balancer().lost.contains(&broker) {
+            return;
+        }
         for id in partitions {
             let found =
                 self.image.live_or_deleted_topic(id.topic).and_then(|it| it.partition(id.index));
@@ -138,16 +166,22 @@ impl Draft<'_> {
         let used = used.chain(current.iter().map(|it| it.leader_epoch));
         let used = used.chain(self.image.renamed_after(id));
         let used = used.fold(partition.leader_epoch, LeaderEpoch::max);
-        // Replicas with records take the places of those that the lost metadata had removed.
-        let has_records = |id: &BrokerId| current.iter().any(|it| it.broker == *id && it.end > 0);
-        let found = partition
-            .replicas
-            .iter()
-            .filter(|it| has_records(it) && !partition.target.contains(it));
+        // The most complete logs stay, whichever of them the recovered metadata had assigned.
+        let rank = |id: BrokerId| {
+            current.iter().find(|it| it.broker == id).map(|it| (it.leader_epoch, it.end))
+        };
+        let mut others =
+            Vec::from_iter(partition.replicas.iter().filter(|it| !partition.target.contains(it)));
         let mut target = partition.target.to_vec();
-        let emptied =
-            target.iter_mut().filter(|it| !has_records(it) && !partition.adding.contains(it));
-        emptied.zip(found).for_each(|(place, broker)| *place = *broker);
+        let mut kept =
+            Vec::from_iter(target.iter_mut().filter(|it| !partition.adding.contains(it)));
+        others.sort_by_key(|it| Reverse(rank(**it)));
+        kept.sort_by_key(|it| rank(**it));
+        for (kept, other) in kept.into_iter().zip(others) {
+            if self.image.formats() >= formats::BALANCER && rank(*other) > rank(*kept) {
+                *kept = *other;
+            }
+        }
         Some(PartitionRecord {
             leader: Some(best.broker),
             in_sync: vec![best.broker],

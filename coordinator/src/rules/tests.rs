@@ -1,6 +1,7 @@
 //! Tests that the controller handles commands as Kafka 4.3.1 does and emits matching records.
 
 mod acls_and_quotas;
+mod balancing;
 mod cluster;
 mod configs;
 mod deleted_topics;

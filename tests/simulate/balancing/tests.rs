@@ -292,7 +292,9 @@ fn a_recovery_from_older_metadata_finds_the_replicas_that_have_moved_since() {
         let old = sim.disk(survivor).crash(1);
         it.start(6);
         it.sleep(5).await;
-        assign([&[4], &[4, 5, 6]]).await;
+        // Broker 3 keeps an outdated log, and the old metadata lacks broker 6.
+        it.kill(3);
+        assign([&[6], &[4, 5, 6]]).await;
         it.write([(0, 10), (1, 10)]).await;
         it.sleep(2).await;
 
@@ -306,12 +308,27 @@ fn a_recovery_from_older_metadata_finds_the_replicas_that_have_moved_since() {
         coordinator::recover(&sim.world(survivor), &coordinator_config(1), options).await.unwrap();
         sim.kill(survivor);
         coordinators().for_each(|node| it.machines.start(node));
-        for id in [1, 2, 3, 6, 5, 4] {
+        for id in 1..=6 {
             it.start(id);
             it.sleep(5).await;
         }
         it.until_all("leaders", |_| true).await;
-        assert_eq!(it.replicas().await, [[4].into(), [4, 5, 6].into()]);
+        assert_eq!(it.replicas().await, [[6].into(), [4, 5, 6].into()]);
+        it.check_records().await;
+    });
+}
+
+#[test]
+fn a_partial_copy_is_not_elected_when_the_other_replicas_are_down() {
+    play("", 3, 4, async |it| {
+        it.throttle().await;
+        it.set("unclean.leader.election.enable", "true").await;
+        it.start(4);
+        it.until("moves", |it| it.moving == 3).await;
+        (1..=3).for_each(|id| it.kill(id));
+        it.sleep(10).await;
+        (1..=3).for_each(|id| it.start(id));
+        it.sleep(10).await;
         it.check_records().await;
     });
 }

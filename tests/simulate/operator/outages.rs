@@ -99,14 +99,23 @@ impl Operator<'_> {
             }
         })
         .await;
+        let moving =
+            eventually(&world, "moves are listed", async || admin.list_reassignments().await).await;
         for topic in self.topics.clone() {
             let partitions =
                 views.iter().filter(|it| it.name() == topic.name).flat_map(|it| &it.partitions);
             for partition in
                 partitions.filter(|it| it.leader.is_none() && it.replicas.contains(&id))
             {
-                load.model().elect_unclean(&topic.partition(partition.index), since);
                 let named: [NamedPartition; 1] = [(topic.name.clone(), partition.index)];
+                if moving.iter().any(|it| it.partition == named[0] && it.adding.contains(&id)) {
+                    assert!(
+                        admin.elect_unclean(&named).await.is_err(),
+                        "a partial copy is elected"
+                    );
+                    continue;
+                }
+                load.model().elect_unclean(&topic.partition(partition.index), since);
                 let elect = async || admin.elect_unclean(&named).await;
                 if eventually(&world, "an unclean election", elect).await > 0 {
                     self.reach(&topic.name);

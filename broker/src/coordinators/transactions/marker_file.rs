@@ -3,7 +3,7 @@
 //! A quorum recovery can return to metadata from before a marker was stored, and the transaction
 //! coordinator has forgotten the transaction by then. Brokers therefore send their copies to the
 //! new quorum. The same goes for the names of renamed topics, by which markers find their logs,
-//! and for the offsets at which they were renamed.
+//! for the offsets at which they were renamed, and for the list of brokers (decision 0041).
 
 use std::cell::RefCell;
 use std::io;
@@ -13,7 +13,7 @@ use std::time::Duration;
 use metadata::backup::Backup;
 use metadata::control::Command;
 use metadata::record::{BoundaryKind, LogBoundary, Record};
-use metadata::recovery::{generation, lacks_name, used_names};
+use metadata::recovery::{generation, known_peers, lacks_name, used_names};
 use protocol::Offset;
 use runtime::ShardId;
 use runtime::sync::Semaphore;
@@ -61,7 +61,11 @@ impl MarkerFile {
                 && partition.is_some_and(|it| it.replicas.contains(&shard.node.broker_id))
         };
         let offsets = image.all_log_boundaries().filter(is_own).copied().map(Record::LogBoundary);
-        let records: Vec<_> = used_names(&image).chain(offsets).chain(markers).collect();
+        let records: Vec<_> = used_names(&image)
+            .chain(offsets)
+            .chain(markers)
+            .chain(known_peers(&image, shard.node.broker_id))
+            .collect();
         let version = image.version();
         let is_unchanged = self.saved.borrow().as_ref().is_some_and(|(before, saved)| {
             *saved == records
@@ -107,10 +111,12 @@ async fn load(shard: &Rc<Shard>) -> Result<(Offset, Vec<Record>), ChangeError> {
         resend(shard, &records).await?;
         tracing::info!(
             count = records.len(),
-            "sent transaction markers and topic names to the new quorum"
+            "sent brokers, transaction markers and topic names to the new quorum"
         );
         // A partition may have a leader already.
-        shard.world.sleep(METADATA_LAG_MAX).await;
+        if !records.iter().all(|it| matches!(it, Record::BrokerRegistered(_))) {
+            shard.world.sleep(METADATA_LAG_MAX).await;
+        }
     }
     Ok((version, records))
 }
@@ -119,6 +125,9 @@ async fn resend(shard: &Rc<Shard>, records: &[Record]) -> Result<(), ChangeError
     let (image, mut markers) = (shard.view.image(), Vec::new());
     for record in records.iter().cloned() {
         match record {
+            Record::BrokerRegistered(it) if image.broker(it.broker).is_none() => {
+                shard.decide(Command::RecoverBroker(it)).await?;
+            }
             Record::MarkerDeferred(it) if !image.contains_marker(&it) => markers.push(it),
             Record::FormerTopicName { topic, name, deleted_ms, leader_epochs }
                 if lacks_name(&image, topic, &name, deleted_ms) =>

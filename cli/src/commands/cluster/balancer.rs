@@ -13,7 +13,7 @@ use crate::support::error::CliError;
 use crate::support::print::{counted, id_list, new_table, print_json, print_line, print_result};
 use crate::support::size::{duration, human_bytes, human_duration};
 
-/// Subcommands of `corelog cluster balancer`. Each prints the status afterwards.
+/// Subcommands of `corelog cluster balancer`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum BalancerCommand {
     /// Show the moves with their reasons, what the balancer cannot do, and each broker's load.
@@ -127,7 +127,21 @@ pub(super) async fn run(
         "this cluster has no balancer; a Corelog cluster gets one with 'corelog cluster finalize'";
     let report = admin.balancer_status(BalancerQuery::default()).await?;
     let report = report.ok_or_else(|| CliError::Unfinished(missing.to_owned()))?;
-    if command.common().json { print_json(out, &json!(report)) } else { print_status(&report, out) }
+    // The other figures are from the round before the change.
+    let text = match command {
+        _ if command.common().json => return print_json(out, &json!(report)),
+        BalancerCommand::Status(_) => return print_status(&report, out),
+        BalancerCommand::Pause { .. } => {
+            format!("the balancer is paused, with {} in progress", counted(report.moving, "move"))
+        }
+        BalancerCommand::Resume(_) => {
+            format!("the balancer is no longer paused (mode {})", report.mode)
+        }
+        BalancerCommand::Unpin { .. } => {
+            format!("{} still pinned", counted(report.pinned_partitions, "partition"))
+        }
+    };
+    print_line(out, &text)
 }
 
 pub(super) async fn maintain(
@@ -198,7 +212,9 @@ fn print_status(report: &BalancerReport, out: &mut dyn Write) -> Result<(), CliE
                 it.seconds_left.map_or("unknown".to_owned(), |it| {
                     human_duration((it as i64).saturating_mul(1000))
                 }),
-                it.reason.clone(),
+                it.obstacle
+                    .as_ref()
+                    .map_or(it.reason.clone(), |why| format!("{} ({why})", it.reason)),
             ]);
         }
         print_line(out, &format!("\n{}", table.trim_fmt()))?;
@@ -206,16 +222,16 @@ fn print_status(report: &BalancerReport, out: &mut dyn Write) -> Result<(), CliE
     let mut table =
         new_table(&["BROKER", "REPLICAS", "DATA", "DISK USED", "LEADER TRAFFIC", "NOTE"]);
     for it in &report.brokers {
-        let used = (100 * (it.bytes + it.other_bytes)).checked_div(it.capacity_bytes);
+        let used = (100 * (it.bytes + it.other_bytes) + it.capacity_bytes / 2)
+            .checked_div(it.capacity_bytes);
         let figures = [
             it.replicas.to_string(),
             human_bytes(it.bytes),
-            used.map_or("-".to_owned(), |it| format!("{it} %")),
+            used.map_or("-".to_owned(), |it| format!("{} %", it.min(100))),
             format!("{}/s", human_bytes(it.leader_traffic)),
         ];
         let figures = figures.map(|text| if it.is_measured { text } else { "-".to_owned() });
         table.add_row([&[it.id.to_string()][..], &figures, it.note.as_slice()].concat());
     }
-    let heading = if report.moving > 0 { "after the moves in progress:\n" } else { "" };
-    print_line(out, &format!("\n{heading}{}", table.trim_fmt()))
+    print_line(out, &format!("\n{}", table.trim_fmt()))
 }

@@ -228,11 +228,19 @@ async fn status(admin: &Admin, args: &ReassignArgs, out: &mut dyn Write) -> Resu
 }
 
 async fn cancel(admin: &Admin, args: &ReassignArgs, out: &mut dyn Write) -> Result<(), CliError> {
+    let balancer = admin.balancer_status(Default::default()).await.ok().flatten();
     let cancelled = admin.cancel_reassignments(&args.options.topic).await?;
     if args.json {
         let one = |(topic, partition): &(String, i32)| serde_json::json!({ "topic": topic, "partition": partition });
         let cancelled: Vec<_> = cancelled.iter().map(one).collect();
         return print_json(out, &serde_json::json!({ "cancelled": cancelled }));
     }
-    print_line(out, &format!("cancelled {}", counted(cancelled.len(), "reassignment")))
+    print_line(out, &format!("cancelled {}", counted(cancelled.len(), "reassignment")))?;
+    if balancer.is_some_and(|it| it.state == "moving") {
+        print_line(
+            out,
+            "the balancer will start new moves; 'corelog cluster balancer pause --cancel' stops it",
+        )?;
+    }
+    Ok(())
 }

@@ -217,7 +217,7 @@ fn print_report(
         None => "nothing was changed; to recover, repeat the command with --yes".to_owned(),
         Some(aside) => format!(
             "coordinator {} is now the only voter of {}; its old log is in {}\n\
-             start it, start the other coordinators, and restart every broker, beginning with any that joined after this metadata was saved",
+             start it, start the other coordinators, and restart every broker",
             config.id,
             config.quorum,
             aside.display()

@@ -395,8 +395,8 @@ impl<'a> Import<'a> {
         Ok(())
     }
 
-    /// Makes a change, unless this is a dry run, and reports it. Returns false if the target rejects
-    /// it as invalid. Any other error ends the import.
+    /// Makes a change, unless this is a dry run, and reports it. Returns false if the target
+    /// rejects it as invalid. Any other error ends the import.
     fn change(
         &mut self,
         item: &str,

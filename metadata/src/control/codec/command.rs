@@ -11,7 +11,7 @@ use crate::record::{BoundaryKind, BrokerRecord, DeferredMarker, LogBoundary, Mem
 use crate::remote::TieringCommand;
 
 /// The highest command kind.
-const NEWEST: u8 = 52;
+const NEWEST: u8 = 53;
 
 impl Command {
     /// Appends the encoded command to `out`.
@@ -69,6 +69,7 @@ variants! { Command:
     50 DescribeBalancer(with_load);
     51 Balancer(command);
     52 RecoverReplicas(broker, partitions);
+    53 RecoverBroker(broker);
 }
 
 variants! { BalancerCommand:
@@ -84,6 +85,7 @@ variants! { BalancerRecord:
     3 Maintenance(broker, until_ms);
     4 Pinned(partition, is_pinned);
     5 Move(partition, details);
+    6 Lost(broker, is_lost);
 }
 
 variants! { TieringCommand:

@@ -37,6 +37,10 @@ export type ApiSummary = {
   total: Percentiles;
 };
 
+export type BalancerStatus = {
+  balancer: any;
+};
+
 export type BrokerList = {
   brokers: Array<BrokerRow>;
   coordinators: Array<any>;
@@ -346,6 +350,7 @@ export type ReassignmentList = {
 
 export type ReassignmentPlan = {
   moves: Array<PartitionMove>;
+  unpin: boolean;
 };
 
 export type RecordCount = {

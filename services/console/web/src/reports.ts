@@ -78,6 +78,7 @@ export interface BalancerMove {
   copied_bytes: number;
   total_bytes: number;
   seconds_left: number | null;
+  obstacle: string | null;
 }
 
 export interface BalancerReport {

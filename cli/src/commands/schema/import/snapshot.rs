@@ -150,7 +150,8 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Lists `GET /schemas?{query}`. Corelog rejects a page of over 16 MiB, which 15 schemas never are.
+    /// Lists `GET /schemas?{query}`. Corelog rejects a page of over 16 MiB, which 15 schemas never
+    /// are.
     fn schemas<T: DeserializeOwned>(&mut self, query: &str) -> Result<Vec<T>, RegistryError> {
         match self.list(&format!("/schemas?{query}&deleted=true&limit=1000")) {
             Err(error) if error.code() == Some(42209) => {
@@ -160,7 +161,8 @@ impl Reader<'_> {
         }
     }
 
-    /// The GUID under which an earlier release of Corelog stored `version`, if the registry has that.
+    /// The GUID under which an earlier release of Corelog stored `version`, if the registry has
+    /// that.
     fn legacy_guid(&self, version: &Version) -> Result<Option<String>, RegistryError> {
         let (stored, mut printed) = (&version.value.definition, version.value.definition.clone());
         printed.set_contract(&stored.contract().unwrap_or_default());
@@ -179,7 +181,8 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Reads pages until one has nothing new, because a registry may limit a page or ignore `offset`.
+    /// Reads pages until one has nothing new, because a registry may limit a page or ignore
+    /// `offset`.
     fn list<T: DeserializeOwned>(&mut self, path: &str) -> Result<Vec<T>, RegistryError> {
         let mut items = BTreeSet::new();
         loop {

@@ -15,7 +15,8 @@ const HINTS: Record<string, string> = {
 };
 
 export function Balancer() {
-  const report: BalancerReport | null | undefined = usePoll<BalancerStatus>("/balancer").data?.balancer;
+  const report: BalancerReport | null | undefined =
+    usePoll<BalancerStatus>("/balancer").data?.balancer;
   if (!report) return null;
   const { state, moving, queued_moves, queued_bytes, pinned_partitions } = report;
   const sentences = [
@@ -23,14 +24,17 @@ export function Balancer() {
     moving + queued_moves > 0 &&
       `${plural(moving, "move")} in progress; ${count(queued_moves)} more planned, with ${bytes(queued_bytes)} to copy.`,
     ...report.brokers.map((it) => it.note && `Broker ${it.id}: ${it.note}.`),
-    pinned_partitions > 0 && `${plural(pinned_partitions, "partition")} pinned by a manual assignment.`,
+    pinned_partitions > 0 &&
+      `${plural(pinned_partitions, "partition")} pinned by a manual assignment.`,
   ];
   return (
     <Card
       title="Balancer"
       aside={
         <>
-          <Badge tone={["off", "paused", "stalled"].includes(state) ? "warning" : "good"}>{state}</Badge>
+          <Badge tone={["off", "paused", "stalled"].includes(state) ? "warning" : "good"}>
+            {state}
+          </Badge>
           <span class="muted">Mode {report.mode}</span>
         </>
       }
@@ -38,7 +42,9 @@ export function Balancer() {
       <div class="body">
         <p>{sentences.filter(Boolean).join(" ")}</p>
         {report.stalls.map((it) => (
-          <Notice key={it.reason} tone="warning">{sentence(it.reason)}</Notice>
+          <Notice key={it.reason} tone="warning">
+            {sentence(it.reason)}
+          </Notice>
         ))}
       </div>
       {report.moves.length > 0 && (
@@ -48,7 +54,11 @@ export function Balancer() {
           columns={[
             { name: "Partition", cell: (it) => `${it.topic}:${it.partition}` },
             { name: "Brokers", cell: (it) => `${it.from.join(", ")} → ${it.to.join(", ")}` },
-            { name: "Reason", class: "prose", cell: (it) => sentence(it.reason) },
+            {
+              name: "Reason",
+              class: "prose",
+              cell: (it) => sentence(it.obstacle ? `${it.reason} (${it.obstacle})` : it.reason),
+            },
             {
               name: "Copied",
               class: "number",
