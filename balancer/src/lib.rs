@@ -7,8 +7,10 @@
 //! schedule   when a goal starts and ends, and how many moves run at a time
 //! repair     lost replicas, full disks, racks      spread   data and leaders
 //! planner    the assignment and the load of each broker during planning
+//! local      moves between the shards and the directories of one broker
 //! ```
 
+pub mod local;
 mod planner;
 mod repair;
 mod schedule;
@@ -41,6 +43,8 @@ pub struct Broker {
     pub capacity_bytes: u64,
     /// The used space that belongs to no replica, such as journals and deleted topics.
     pub other_bytes: u64,
+    /// If it has several disks: the size of the largest replica that one of them can take.
+    pub replica_bytes_max: Option<u64>,
 }
 
 /// The role of a broker in planning.
@@ -92,6 +96,10 @@ pub struct Partition {
     pub removing: Vec<i32>,
     /// The brokers that it has recently moved to or from. Only a rebuild reverses such a move.
     pub recent: Vec<i32>,
+    /// The brokers on which its directory is offline.
+    pub offline: Vec<i32>,
+    /// Those of `offline` that are in `replicas` and have been offline for too long.
+    pub lost: Vec<i32>,
     /// Whether its preferred leader has recently been changed.
     pub has_new_leader: bool,
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::schedule::BROKER_COST_MAX;
-use crate::{Broker, Cluster, Goal, Move, Partition, Stall, State};
+use crate::{Broker, Cluster, Goal, Mobility, Move, Partition, Stall, State};
 
 /// The share up to which moves fill a disk.
 const USED_MAX: f64 = 0.75;
@@ -23,6 +23,8 @@ pub(crate) struct Load {
     pub(crate) replicas: f64,
     pub(crate) traffic: f64,
     pub(crate) leaders: f64,
+    /// How many of `replicas`, and of `leaders`, are pinned.
+    pub(crate) pinned: [f64; 2],
     /// The size of the replicas that are moving away, and still use its disk.
     pub(crate) outgoing: f64,
     /// The size of the replicas that it has yet to copy.
@@ -32,6 +34,10 @@ pub(crate) struct Load {
 impl Load {
     pub(crate) fn can_receive(&self) -> bool {
         matches!(self.broker.state, State::Active | State::Restarted)
+    }
+
+    pub(crate) fn has_disk_for(&self, partition: &Partition) -> bool {
+        self.broker.replica_bytes_max.is_none_or(|it| partition.bytes <= it)
     }
 
     /// The used share of the disk with `more` bytes; 0 if the capacity is unknown.
@@ -60,7 +66,9 @@ impl Load {
         let (bytes, growth) = (partition.bytes as f64, partition.growth as f64);
         let now = USED_MAX.max(source.used(-bytes) + USED_MARGIN);
         let later = PROJECTED_MAX.max(source.used(source.growth) + USED_MARGIN);
-        self.used(self.outgoing + bytes) <= now && self.used(bytes + self.growth + growth) <= later
+        self.has_disk_for(partition)
+            && self.used(self.outgoing + bytes) <= now
+            && self.used(bytes + self.growth + growth) <= later
     }
 
     /// [`Self::pressure`] with another replica, before any outgoing move has completed.
@@ -76,6 +84,7 @@ pub(crate) struct Planner {
     /// Each move assumes that the earlier moves of its partition have completed.
     pub(crate) moves: Vec<Move>,
     pub(crate) stalls: BTreeSet<Stall>,
+    pub(crate) local_rebuilds: Vec<(usize, i32)>,
     /// The most moves to plan for the data, and for the leaders.
     pub(crate) steps_max: usize,
     mean_bytes: f64,
@@ -97,6 +106,7 @@ impl Planner {
             partitions,
             moves: Vec::new(),
             stalls: BTreeSet::new(),
+            local_rebuilds: Vec::new(),
             steps_max,
         };
         (0..planner.partitions.len()).for_each(|index| planner.count(index, 1.0));
@@ -111,6 +121,9 @@ impl Planner {
                 let broker = Broker { id, state: State::Lost, ..Broker::default() };
                 Load { broker, weight: 1.0, ..Load::default() }
             });
+            if partition.offline.contains(&id) {
+                continue;
+            }
             if position >= partition.replicas.len() {
                 load.outgoing += sign * partition.bytes as f64;
                 continue;
@@ -121,9 +134,12 @@ impl Planner {
                 load.incoming += sign * partition.bytes as f64;
             }
             load.replicas += sign;
+            let pinned = if partition.mobility == Mobility::Pinned { sign } else { 0.0 };
+            load.pinned[0] += pinned;
             if position == 0 {
                 load.traffic += sign * partition.traffic as f64;
                 load.leaders += sign;
+                load.pinned[1] += pinned;
             }
         }
     }

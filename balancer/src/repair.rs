@@ -24,12 +24,26 @@ impl Planner {
         order.sort_by_key(|it| self.partitions[*it].in_sync);
         for index in order {
             let (mut lost, mut replaced) = (self.on_brokers(index, State::Lost), Vec::new());
+            lost.extend(
+                self.partitions[index].lost.iter().filter(|it| self.state(**it) != State::Lost),
+            );
             // All are replaced in one move, which could otherwise not reach `min.insync.replicas`.
             while let Some(from) = lost.pop() {
+                let is_down = self.state(from) == State::Lost;
                 match self.replacement(index, from, outage.as_deref()) {
                     Ok(to) => {
                         self.replace(index, from, to);
-                        replaced.push(format!("broker {from} is down"));
+                        replaced.push(match is_down {
+                            true => format!("broker {from} is down"),
+                            false => format!("a directory of broker {from} is offline"),
+                        });
+                    }
+                    Err(_) if self.fits_in_place(index, from) => {
+                        self.update(index, |it| it.offline.retain(|id| *id != from));
+                        self.local_rebuilds.push((index, from));
+                    }
+                    Err(_) if !is_down && self.partitions[index].leader.is_some() => {
+                        self.stall(Goal::Rebuild, format!("a directory of broker {from} is offline, and neither its other directories nor another broker can take all its replicas; replace the disk"));
                     }
                     Err(why) => {
                         self.stall(Goal::Rebuild, format!("replicas of broker {from}: {why}"));
@@ -40,6 +54,15 @@ impl Planner {
                 self.add_move(index, Goal::Rebuild, replaced.join(", "));
             }
         }
+    }
+
+    /// Whether the other directories of `broker` can take its offline replica.
+    fn fits_in_place(&self, index: usize, broker: i32) -> bool {
+        let (partition, load) = (&self.partitions[index], &self.loads[&broker]);
+        partition.mobility != Mobility::Fixed
+            && load.can_receive()
+            && load.has_disk_for(partition)
+            && load.pressure_with(partition) <= 1.0
     }
 
     fn on_brokers(&self, index: usize, state: State) -> Vec<i32> {
@@ -69,8 +92,10 @@ impl Planner {
             return Err(outage);
         }
         let in_rack = |it: &Load| is_urgent || self.keeps_rack_spread(index, from, it.broker.id);
-        let has_space =
-            |it: &Load| it.used(it.outgoing + partition.bytes as f64) <= REBUILD_USED_MAX;
+        let has_space = |it: &Load| {
+            it.used(it.outgoing + partition.bytes as f64) <= REBUILD_USED_MAX
+                && it.has_disk_for(partition)
+        };
         self.destination(index, Some(from), |it| in_rack(it) && has_space(it)).ok_or_else(|| {
             if self.destination(index, Some(from), in_rack).is_some() {
                 "the brokers that could take them would be over 85 % full; add space or a broker"
@@ -87,7 +112,11 @@ impl Planner {
     /// disks. Rebuilding all its replicas could overload the remaining brokers.
     fn large_outage(&self) -> Option<String> {
         let is_down = |it: &&Load| matches!(it.broker.state, State::Down | State::Lost);
-        let brokers = self.loads.values().filter(|it| it.replicas > 0.0 || !is_down(it));
+        // Replicas that can never be rebuilt must not make their broker count for ever.
+        let led = self.partitions.iter().filter(|it| it.leader.is_some());
+        let in_use: BTreeSet<i32> = led.flat_map(|it| &it.replicas).copied().collect();
+        let brokers =
+            self.loads.values().filter(|it| in_use.contains(&it.broker.id) || !is_down(it));
         let (down, all) = (brokers.clone().filter(is_down).count(), brokers.clone().count());
         let rack = brokers.clone().filter_map(|it| it.broker.rack.as_ref()).find(|rack| {
             let mut members = brokers.clone().filter(|it| it.broker.rack.as_ref() == Some(rack));
@@ -137,6 +166,7 @@ impl Planner {
                 && it.mobility != Mobility::Fixed
                 && it.replicas.contains(&from)
                 && !it.recent.contains(&from)
+                && !it.offline.contains(&from)
         }));
         // A replica that is much larger than necessary frees nothing for a long time.
         let excess = load.excess_bytes();
@@ -178,7 +208,9 @@ impl Planner {
 
     fn can_take(&self, index: usize, load: &Load) -> bool {
         let partition = &self.partitions[index];
-        load.pressure_with(partition) <= 1.0 && !partition.recent.contains(&load.broker.id)
+        load.has_disk_for(partition)
+            && load.pressure_with(partition) <= 1.0
+            && !partition.recent.contains(&load.broker.id)
     }
 
     /// Moves replicas that share a rack to racks that have fewer.

@@ -38,6 +38,9 @@ pub struct Settings {
 pub struct Round {
     /// The moves to start now; at most one for each partition.
     pub moves: Vec<Move>,
+    /// The offline replicas to rebuild in another directory of the same broker, as pairs of an
+    /// index into [`Cluster::partitions`] and a broker id.
+    pub local_rebuilds: Vec<(usize, i32)>,
     /// The number of further moves that are planned.
     pub queued_moves: usize,
     /// The bytes that those moves will copy.
@@ -74,7 +77,12 @@ impl Balancer {
         if settings.balances_data {
             self.balance(&mut planner, settings, now);
         }
-        Round { stalls: planner.stalls.into_iter().collect(), ..limit(cluster, planner.moves) }
+        planner.local_rebuilds.truncate(STEPS_MAX);
+        Round {
+            local_rebuilds: planner.local_rebuilds,
+            stalls: planner.stalls.into_iter().collect(),
+            ..limit(cluster, planner.moves)
+        }
     }
 
     fn balance(&mut self, planner: &mut Planner, settings: &Settings, now: Duration) {

@@ -90,7 +90,7 @@ impl Pass {
             return None;
         }
         // Thousands of tiny moves would not close the gap.
-        let lowest = gap / (4.0 * (from.count_share + from.count));
+        let lowest = gap / (4.0 * (from.count_share + from.count).max(1.0));
         if self == Self::Indirect {
             let needed = from.amount.max(-to.amount);
             return Some([lowest, gap / 2.0, (GAP_USED_MAX * gap).min(OVERSHOOT_MAX * needed)]);
@@ -109,9 +109,10 @@ impl Planner {
     /// The deviations of the active brokers. Brokers that are absent for a time keep their share,
     /// so that a restart does not change the shares of the others.
     fn deviations(&self, goal: Goal, threshold: u64) -> Vec<Deviation> {
+        // Any client that creates a topic can pin empty partitions, which must not displace others.
         let measure = |it: &Load| match goal {
-            Goal::Leaders => [1.0, it.traffic, it.leaders],
-            _ => [it.weight, it.bytes, it.replicas],
+            Goal::Leaders => [1.0, it.traffic, it.leaders - it.pinned[1]],
+            _ => [it.weight, it.bytes, it.replicas - it.pinned[0]],
         };
         let members = self.loads.values().filter(|it| {
             !matches!(it.broker.state, State::Cordoned | State::Lost | State::Draining)
@@ -203,8 +204,19 @@ impl Planner {
                     let spreads = |index| {
                         goal == Goal::Leaders || count(index, to.id) < count(index, from.id)
                     };
-                    let position =
-                        closest(held, amounts, |it| spreads(it) && accepts(it)).unwrap_or(any);
+                    // If all replicas of some partitions moved, and none of the others, no
+                    // leadership could pass between the old brokers and the new ones.
+                    let position = [0, 2, usize::MAX]
+                        .into_iter()
+                        .find_map(|moved| {
+                            let is_preferred = |it: usize| {
+                                goal == Goal::Leaders || self.partitions[it].recent.len() <= moved
+                            };
+                            closest(held, amounts, |it| {
+                                is_preferred(it) && spreads(it) && accepts(it)
+                            })
+                        })
+                        .unwrap_or(any);
                     let (_, index) = held.remove(position);
                     let worse = if key(from) >= -key(to) { from } else { to };
                     Some((index, from.id, to.id, worse.describe(goal, pass == Pass::Count)))

@@ -26,13 +26,17 @@ class Throttle:
     """A cgroup that limits writes, and optionally reads, on the disk that holds `path`."""
 
     def __init__(self, path, iops, bytes_per_second, reads=False):
-        disk = whole_disk(path)
         self.root = VERSION_1 if VERSION_1.is_dir() else VERSION_2
         self.group = self.root / f"corelog-throttle-{os.getpid()}"
+        self.limit(path, iops, bytes_per_second, reads)
+
+    def limit(self, path, iops, bytes_per_second, reads=False):
+        """Sets the limits of a disk, which may be a further one."""
+        disk = whole_disk(path)
         try:
             if self.root == VERSION_2:
                 (self.root / "cgroup.subtree_control").write_text("+io")
-            self.group.mkdir()
+            self.group.mkdir(exist_ok=True)
             for kind in ["write", "read"] if reads else ["write"]:
                 if self.root == VERSION_1:
                     (self.group / f"blkio.throttle.{kind}_iops_device").write_text(f"{disk} {iops}")

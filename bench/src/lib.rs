@@ -42,6 +42,17 @@ pub use recorder::{Point, Stream};
 pub use report::{Outcome, Row};
 pub use run::{Progress, Watch, run};
 
+fn leader_hint(error: &client::ClientError) -> &'static str {
+    match error {
+        client::ClientError::Rejected {
+            code: protocol::ErrorCode::NotLeaderOrFollower, ..
+        } => {
+            "; this benchmark needs fixed leaders: run 'corelog cluster balancer pause' first, or use 'corelog bench run'"
+        }
+        _ => "",
+    }
+}
+
 /// An error that prevents a measurement.
 #[derive(Debug, thiserror::Error)]
 pub enum BenchError {
@@ -52,7 +63,7 @@ pub enum BenchError {
     #[error("{0}")]
     Plan(String),
     /// The cluster is unreachable or rejected a request.
-    #[error(transparent)]
+    #[error("{0}{hint}", hint = leader_hint(.0))]
     Cluster(#[from] client::ClientError),
     /// A transactional record was rejected.
     #[error(transparent)]

@@ -80,6 +80,9 @@ pub struct BrokerConfig {
     pub cluster_id: Option<String>,
     /// The data directory. Created if it does not exist.
     pub dir: PathBuf,
+    /// The directories for partitions, as in Kafka's `log.dirs`; empty for just `dir`. There must
+    /// be a shard for each.
+    pub log_dirs: Vec<PathBuf>,
     /// Address of the default Kafka listener.
     pub kafka: SocketAddr,
     /// Address of the native protocol listener.
@@ -127,11 +130,14 @@ pub struct BrokerConfig {
     pub limits: Limits,
     /// The flight recorder, which explains slow requests.
     pub recorder: RecorderConfig,
-    /// The budgets of the disk, where the operator states them. The others are learned.
+    /// The budgets of each disk, where the operator states them. The others are learned.
     pub disk_limits: DeviceLimits,
     /// Internal sizes of the store; simulations set them very small.
     pub tuning: Tuning,
 }
+
+/// The file that permits an empty directory to replace the log directory that had its path.
+pub const REPLACEMENT_FILE: &str = "replacement";
 
 /// The number of storage shards that a disk with these budgets can serve; `None` if its operations
 /// are not limited. Each shard has a journal of its own, which needs about 1,500 writes a second
@@ -144,7 +150,31 @@ pub fn storage_shards_for(disk: DeviceLimits) -> Option<usize> {
 impl BrokerConfig {
     /// The number of shards that hold partitions, which are the first ones.
     pub fn storage_shards(&self) -> usize {
-        self.storage_shards.map_or(self.shards, |it| it.min(self.shards)).max(1)
+        self.storage_shards.map_or(self.shards, |it| it.min(self.shards)).max(self.log_dirs().len())
+    }
+
+    /// The directories for partitions; at least one. Of `n`, shard `s` uses the one at `s % n`.
+    pub fn log_dirs(&self) -> &[PathBuf] {
+        if self.log_dirs.is_empty() { std::slice::from_ref(&self.dir) } else { &self.log_dirs }
+    }
+
+    /// The position in [`Self::log_dirs`] of a shard's directory. The shard with that number is the
+    /// directory's first.
+    pub(crate) fn directory_of(&self, shard: runtime::ShardId) -> usize {
+        shard.index() % self.log_dirs().len()
+    }
+
+    /// The shards that use the directory at this position.
+    pub(crate) fn shards_of(
+        &self,
+        directory: usize,
+    ) -> impl Iterator<Item = runtime::ShardId> + use<> {
+        runtime::ShardId::all(self.shards).skip(directory).step_by(self.log_dirs().len())
+    }
+
+    /// How many of those hold partitions.
+    pub(crate) fn storage_shards_of(&self, directory: usize) -> usize {
+        self.shards_of(directory).filter(|it| it.index() < self.storage_shards()).count()
     }
 
     /// Maximum lifetime of a SASL session (`connections.max.reauth.ms`). `None` if the session
@@ -265,6 +295,8 @@ pub struct FileConfig {
     pub coordinator_admin: Option<String>,
     /// The data directory.
     pub dir: Option<PathBuf>,
+    /// The directories for partitions, one on each disk. By default, partitions are in `dir`.
+    pub log_dirs: Vec<PathBuf>,
     /// Accept a non-durable file system such as tmpfs.
     pub any_file_system: bool,
     /// Address of the default Kafka listener, as `HOST:PORT`.

@@ -11,6 +11,7 @@ mod lifecycle {
     mod accept;
     pub(crate) mod broker;
     pub(crate) mod directory;
+    mod directory_list;
     pub(crate) mod jwks;
     pub(crate) mod listeners;
     pub(crate) mod periodic;
@@ -46,6 +47,7 @@ mod cluster {
     pub(crate) mod inventory;
     pub(crate) mod link;
     pub(crate) mod maintenance;
+    pub(crate) mod moves;
     pub(crate) mod quorum;
     pub(crate) mod shard_assignment;
 }

@@ -13,8 +13,8 @@ use std::time::Duration;
 use balancer::{Balancer, Goal, Round};
 use inspect::balancer::BrokerLoad;
 use metadata::Image;
-use metadata::balancer::BalancerMove;
-use metadata::config::{Layers, broker_key};
+use metadata::balancer::{BalancerMode as Mode, BalancerMove};
+use metadata::config::Layers;
 use metadata::control::{Command, Reply};
 use protocol::{BrokerId, TopicPartition, formats};
 use runtime::Nanos;
@@ -43,13 +43,6 @@ pub(crate) struct Balancing {
     counts: BTreeMap<(String, bool), u64>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Mode {
-    Off,
-    Repair,
-    Full,
-}
-
 /// The `balancer.*` settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Config {
@@ -64,15 +57,8 @@ struct Config {
 impl Config {
     fn new(layers: &Layers<'_>, image: &Image) -> Self {
         let number = |name| layers.number(name).unwrap_or(u64::from(u32::MAX));
-        let mode = match broker_key("balancer.mode").and_then(|it| layers.broker_value(it).0) {
-            _ if image.formats() < formats::BALANCER => Mode::Off,
-            None if !image.balancer().is_upgraded => Mode::Full,
-            Some("full") => Mode::Full,
-            None | Some("repair") => Mode::Repair,
-            Some(_) => Mode::Off,
-        };
         Self {
-            mode,
+            mode: Mode::of(layers, image),
             interval: Duration::from_millis(number("balancer.interval.ms")),
             rebuild_delay: Duration::from_millis(number("balancer.rebuild.delay.ms")),
             min_bytes: number("balancer.min.imbalance.bytes"),
@@ -192,14 +178,22 @@ impl Controller {
             }
         }
         let is_busy = !actions.is_empty() || view.moves().next().is_some();
-        if !actions.is_empty() {
+        let local = round.local_rebuilds.iter().filter(|_| !image.balancer().is_paused);
+        let mut local = Vec::from_iter(local.filter_map(|(at, id)| {
+            Some((ids[*at], BrokerId::new(*id)?, self.balancing.borrow().bytes(ids[*at])?))
+        }));
+        if !actions.is_empty() || !local.is_empty() {
             let _guard = self.command_lock.acquire(1).await;
             self.wait_until_applied().await?;
             let current = self.balancer_view();
-            actions.retain(|_| current.config == *config && self.node.controller_term() == term);
+            if current.config != *config || self.node.controller_term() != term {
+                actions.clear();
+                local.clear();
+            }
             let unreachable = self.current_unreachable();
             let records = Rules { unreachable, ..self.rules.clone() }.balance(
                 &mut actions,
+                &local,
                 image,
                 &current.image,
             );
@@ -208,6 +202,11 @@ impl Controller {
             }
         }
         let mut state = self.balancing.borrow_mut();
+        for (id, broker, _) in local {
+            let topic = image.topic(id.topic).map(|it| &*it.name);
+            tracing::info!(topic, partition = %id.index, %broker, "rebuilding an offline replica in another directory of its broker");
+            *state.counts.entry((Goal::Rebuild.name().to_owned(), true)).or_default() += 1;
+        }
         state.log(image, &actions, &round);
         (state.balancer, state.round) = (balancer, Some(round));
         Ok(is_busy)

@@ -125,7 +125,9 @@ pub async fn recover(
     if let Some(why) = formats::too_new(image.formats(), formats::NEWEST) {
         return Err(StartError::Formats(why).into());
     }
-    if let Some(unknown) = options.lost_brokers.iter().find(|it| image.broker(**it).is_none()) {
+    // With the balancer, a recovery also waits for brokers that are newer than the metadata.
+    let unknown = options.lost_brokers.iter().find(|it| image.broker(**it).is_none());
+    if let Some(unknown) = unknown.filter(|_| image.formats() < formats::BALANCER) {
         return Err(unusable(format!("broker {unknown} is not registered")));
     }
     if let Some(address) = find_controller(world, config, &known, &cluster_id).await {

@@ -12,14 +12,15 @@ use metadata::config::{CONTROLLER_SETTINGS, Layers};
 use metadata::control::{Command, CommandError, Mode, Reply};
 use metadata::image::{ConfigMap, Image, Partition};
 use metadata::record::Record;
-use protocol::BrokerId;
 use protocol::formats::{BALANCER, FORMATS};
+use protocol::{BrokerId, TopicPartition};
 
 mod acls;
 mod balancing;
 mod brokers;
 mod configs;
 mod deleted_topics;
+mod directories;
 mod disks;
 mod elect;
 mod features;
@@ -187,6 +188,10 @@ impl Controller {
                 draft.recover_replicas(broker, &partitions);
                 Reply::Noted
             }
+            Command::Directory(broker, epoch, command) => {
+                draft.change_directories(broker, epoch, command);
+                Reply::Noted
+            }
             Command::RecoverBroker(broker) => {
                 draft.recover_broker(broker);
                 Reply::Noted
@@ -226,6 +231,10 @@ struct Draft<'a> {
     now_ms: i64,
     /// The number of partitions that each broker leads; computed lazily.
     leaderships: Option<BTreeMap<BrokerId, usize>>,
+    /// Computed lazily for each broker with several directories.
+    replica_counts: BTreeMap<BrokerId, directories::ReplicaCounts>,
+    /// The size that the replicas being added will reach, if it is known.
+    replica_bytes: u64,
 }
 
 impl<'a> Draft<'a> {
@@ -239,6 +248,8 @@ impl<'a> Draft<'a> {
             seed,
             now_ms: 0,
             leaderships: None,
+            replica_counts: BTreeMap::new(),
+            replica_bytes: 0,
         }
     }
 
@@ -252,6 +263,12 @@ impl<'a> Draft<'a> {
             assert!(after.leader_epoch >= before.leader_epoch, "{before:?} to {after:?}");
             let is_new_epoch = after.leader_epoch > before.leader_epoch;
             assert!(is_new_epoch || after.leader == before.leader, "{before:?} to {after:?}");
+        }
+        if let Record::Partition(it) = &record {
+            self.choose_directories(
+                TopicPartition { topic: it.topic, index: it.index },
+                &it.replicas,
+            );
         }
         self.image.apply(&record).expect("every command is validated against the draft image");
         self.records.push(record);

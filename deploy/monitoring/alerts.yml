@@ -99,7 +99,7 @@ groups:
   - name: corelog-disks
     rules:
       - alert: CorelogDiskAlmostFull
-        expr: max by (cluster, instance) (corelog_disk_low) == 1
+        expr: max by (cluster, instance, dir) (corelog_disk_low) == 1
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -113,14 +113,14 @@ groups:
           summary: "The disk of {{ $labels.instance }} will be full within four hours."
           runbook_url: docs/user/runbooks/alerts.md#corelogdiskfillingup
       - alert: CorelogDiskFull
-        expr: max by (cluster, instance) (corelog_disk_full) == 1
+        expr: max by (cluster, instance, dir) (corelog_disk_full) == 1
         for: 30s
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} is full."
           runbook_url: docs/user/runbooks/alerts.md#corelogdiskfull
       - alert: CorelogDiskStalled
-        expr: max by (cluster, instance) (corelog_disk_stalled) == 1
+        expr: max by (cluster, instance, dir) (corelog_disk_stalled) == 1
         for: 30s
         labels: {severity: critical}
         annotations:

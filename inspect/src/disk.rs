@@ -13,7 +13,8 @@ impl Query for DiskQuery {
     type Report = DiskReport;
 }
 
-/// The file system that holds a broker's data directory.
+/// The file systems of a broker's log directories: the worst state, and the space of all that are
+/// online.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskReport {
     /// `healthy`, `low` (at least 90 % used), `full`, `stalled` or `failed`.
@@ -27,6 +28,31 @@ pub struct DiskReport {
     pub free_bytes: u64,
     /// The used plus the available space, in bytes. 0 if the file system does not report it.
     pub total_bytes: u64,
+    /// Each directory, if the broker has several.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub directories: Vec<DirectoryReport>,
+}
+
+impl DiskReport {
+    /// Whether a replica may be in the ISR although its disk accepts no writes.
+    pub fn hinders_in_sync_replicas(&self) -> bool {
+        !self.is_writable
+            && (self.directories.is_empty()
+                || self.directories.iter().any(|it| matches!(&*it.state, "full" | "stalled")))
+    }
+}
+
+/// One of a broker's log directories.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DirectoryReport {
+    /// Its path.
+    pub path: String,
+    /// As [`DiskReport::state`]; `failed` if it is offline for any reason.
+    pub state: String,
+    /// The number of its replicas whose topics are deleted but can be restored.
+    pub deleted_replicas: usize,
+    /// Why the last move to it has failed, if it has.
+    pub move_error: Option<String>,
 }
 
 /// Requests the deleted topics that can be restored, most recently deleted first. Every broker

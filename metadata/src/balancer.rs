@@ -6,7 +6,32 @@ use std::rc::Rc;
 
 use protocol::{BrokerId, LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
 
-use crate::image::SortedMap;
+use crate::config::{Layers, broker_key};
+use crate::image::{Image, SortedMap};
+
+/// The effective value of `balancer.mode`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BalancerMode {
+    /// Nothing moves by itself.
+    Off,
+    /// Only moves that protect records.
+    Repair,
+    /// Also moves that even out the load.
+    Full,
+}
+
+impl BalancerMode {
+    /// The mode under the settings in `layers`.
+    pub fn of(layers: &Layers<'_>, image: &Image) -> Self {
+        match broker_key("balancer.mode").and_then(|it| layers.broker_value(it).0) {
+            _ if image.formats() < protocol::formats::BALANCER => Self::Off,
+            None if !image.balancer().is_upgraded => Self::Full,
+            Some("full") => Self::Full,
+            None | Some("repair") => Self::Repair,
+            Some(_) => Self::Off,
+        }
+    }
+}
 
 /// A change of [`BalancerState`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,6 +48,8 @@ pub enum BalancerRecord {
     Move(TopicPartition, Option<BalancerMove>),
     /// A quorum recovery went ahead without this broker, or the broker has since rejoined.
     Lost(BrokerId, bool),
+    /// See [`BalancerState::awaits_survivor`].
+    AwaitsSurvivor(bool),
 }
 
 /// Why and when the balancer started a reassignment.
@@ -49,6 +76,9 @@ pub struct BalancerState {
     pub maintenance: Rc<BTreeMap<BrokerId, i64>>,
     /// The brokers that no recovery waits for, and whose unassigned logs are not adopted.
     pub lost: Rc<BTreeSet<BrokerId>>,
+    /// Whether only brokers with empty directories have joined since a quorum recovery. They
+    /// cannot name the brokers that are newer than the recovered metadata.
+    pub awaits_survivor: bool,
     pinned: SortedMap<TopicPartition, ()>,
     moves: SortedMap<TopicPartition, BalancerMove>,
 }
@@ -86,6 +116,7 @@ impl BalancerState {
             }
             BalancerRecord::Lost(id, true) => _ = Rc::make_mut(&mut self.lost).insert(*id),
             BalancerRecord::Lost(id, false) => _ = Rc::make_mut(&mut self.lost).remove(id),
+            BalancerRecord::AwaitsSurvivor(awaits) => self.awaits_survivor = *awaits,
             BalancerRecord::Pinned(id, true) => _ = self.pinned.insert(*id, ()),
             BalancerRecord::Pinned(id, false) => _ = self.pinned.remove(id),
             BalancerRecord::Move(id, Some(it)) => _ = self.moves.insert(*id, it.clone()),
@@ -103,6 +134,7 @@ impl BalancerState {
         let flags = [
             self.is_upgraded.then_some(BalancerRecord::Upgraded),
             self.is_paused.then_some(BalancerRecord::Paused(true)),
+            self.awaits_survivor.then_some(BalancerRecord::AwaitsSurvivor(true)),
         ];
         flags
             .into_iter()
@@ -116,7 +148,7 @@ impl BalancerState {
     }
 }
 
-fn remove_topic<V: Clone>(map: &mut SortedMap<TopicPartition, V>, topic: TopicId) {
+pub(crate) fn remove_topic<V: Clone>(map: &mut SortedMap<TopicPartition, V>, topic: TopicId) {
     let first = TopicPartition { topic, index: PartitionIndex::default() };
     let keys = map.iter_from(Bound::Included(&first)).map(|(id, _)| *id);
     for id in Vec::from_iter(keys.take_while(|it| it.topic == topic)) {

@@ -146,6 +146,8 @@ pub enum Command {
     DescribeBalancer(bool),
     /// Change the balancer's state.
     Balancer(BalancerCommand),
+    /// A broker's command about its log directories, with its id and its broker epoch.
+    Directory(BrokerId, i64, crate::directories::DirectoryCommand),
     /// After a quorum recovery, report the logs that a broker has although the metadata does not
     /// assign them to it, so that they take part in the first election.
     RecoverReplicas(BrokerId, Vec<TopicPartition>),
@@ -163,6 +165,7 @@ impl Command {
             Self::AlterInSync(AlterInSync { broker, .. })
             | Self::ReportLoad(LoadReport { broker, .. })
             | Self::RecoverReplicas(broker, _)
+            | Self::Directory(broker, ..)
             | Self::AllocateProducerIds(broker)
             | Self::SetBrokerState { broker, .. }
             | Self::ReportDiskState { broker, .. }

@@ -65,6 +65,7 @@ pub struct Image {
     recoveries: remote_logs::Recoveries,
     store_claim: Option<crate::remote::ownership::StoreClaim>,
     balancer: BalancerState,
+    pub(crate) directories: crate::directories::Directories,
     member_key: Option<MemberKey>,
     scram: Rc<ScramCredentials>,
     decoy_key: Option<Rc<SecretBytes>>,
@@ -225,17 +226,10 @@ impl Image {
         self.brokers.values()
     }
 
-    /// Returns the state of a broker's disk, as the broker last reported it. Always healthy below
-    /// [`formats::DISK_STATES`].
+    /// Returns the state of a broker's best disk, as the broker last reported it. Always healthy
+    /// below [`formats::DISK_STATES`].
     pub fn disk_state(&self, broker: BrokerId) -> DiskState {
         self.disk_states.get(&broker).copied().unwrap_or_default()
-    }
-
-    /// Whether an operator has excluded the broker from new assignments with `cordoned.log.dirs`
-    /// (KIP-1066).
-    pub fn is_cordoned(&self, broker: BrokerId) -> bool {
-        let own = self.configs(&Resource::Broker(broker));
-        own.and_then(|own| own.get("cordoned.log.dirs")).is_some_and(|dirs| !dirs.is_empty())
     }
 
     /// Returns a feature's finalized level: 0 if it was disabled, `None` if it was never set.

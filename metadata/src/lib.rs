@@ -10,6 +10,7 @@ pub mod backup;
 pub mod balancer;
 pub mod config;
 pub mod control;
+pub mod directories;
 pub mod events;
 mod fields;
 pub mod image;

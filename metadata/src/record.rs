@@ -222,6 +222,8 @@ pub enum Record {
     StoreClaimed(StoreClaim),
     /// The balancer's state changed.
     Balancer(crate::balancer::BalancerRecord),
+    /// A change of a broker's log directories, or of a replica's directory.
+    Directory(crate::directories::DirectoryRecord),
     /// The objects of a deleted topic were deleted.
     RemoteLogsRemoved {
         /// The topic id.
@@ -280,7 +282,7 @@ impl Record {
             Self::TopicSoftDeleted { .. }
             | Self::TopicRestored { .. }
             | Self::DiskStateChanged { .. } => formats::DISK_STATES,
-            Self::Balancer(_) => formats::BALANCER,
+            Self::Balancer(_) | Self::Directory(_) => formats::BALANCER,
             Self::ReplicaRemoved { .. } => formats::REMOVED_REPLICAS,
             Self::MarkerDeferred(_)
             | Self::LogBoundary(_)

@@ -45,14 +45,14 @@ pub fn awaits_log_ends(partition: &Partition) -> bool {
         && epoch % LEADER_EPOCH_STEP == 0
 }
 
-/// The brokers that have not rejoined since the last recovery. The first elections wait for all of
-/// them, because the balancer may have moved any partition to them.
+/// The brokers that have not rejoined with all their directories since the last recovery. The first
+/// elections wait for all of them, because the balancer may have moved any partition to them.
 pub fn missing_brokers(image: &Image) -> impl Iterator<Item = BrokerId> {
     let current = generation(image.version().get());
     let is_missing = move |it: &&BrokerRecord| {
+        let is_absent = it.state == BrokerState::Fenced && generation(it.served) < current;
         image.formats() >= formats::BALANCER
-            && it.state == BrokerState::Fenced
-            && generation(it.served) < current
+            && (is_absent || image.has_offline_directory(it.broker))
     };
     image.brokers().filter(is_missing).map(|it| it.broker)
 }
@@ -69,6 +69,12 @@ pub fn known_peers(image: &Image, own: BrokerId) -> impl Iterator<Item = Record>
             ..it.clone()
         })
     })
+}
+
+/// A broker's own directories, if they are listed, for it to keep.
+pub fn known_directories(image: &Image, own: BrokerId) -> Option<Record> {
+    let listed = Some(image.directories(own)).filter(|it| !it.is_empty())?;
+    Some(Record::Directory(crate::directories::DirectoryRecord::Listed(own, listed.to_vec())))
 }
 
 /// An upper bound on the leader epochs from before the last recovery, for a partition that is now
@@ -128,8 +134,11 @@ pub fn first_image(
                 Record::BrokerRegistered(BrokerRecord { state: BrokerState::Fenced, ..it })
             }
             // Brokers report their disks again when they start, and the lost metadata may have
-            // assigned a removed replica again.
-            Record::DiskStateChanged { .. } | Record::ReplicaRemoved { .. } => continue,
+            // assigned a removed replica again, or replaced a broker that an earlier recovery gave
+            // up.
+            Record::DiskStateChanged { .. }
+            | Record::ReplicaRemoved { .. }
+            | Record::Balancer(BalancerRecord::Lost(..)) => continue,
             // The lost metadata may have restored the topic, so leave time to do that again.
             Record::TopicSoftDeleted { topic, deleted_ms, expires_ms } => {
                 let now_ms = GENERATION_ZERO_MS + i64::from(generation) * 60_000;
@@ -147,6 +156,11 @@ pub fn first_image(
         });
     }
     if image.formats() >= formats::BALANCER {
+        // With an object store, empty brokers are the regular way to recover from the loss of all
+        // disks.
+        let awaits = image.store_claim().is_none()
+            && image.brokers().any(|it| !lost_brokers.contains(&it.broker));
+        records.push(Record::Balancer(BalancerRecord::AwaitsSurvivor(awaits)));
         records.extend(
             lost_brokers.iter().map(|it| Record::Balancer(BalancerRecord::Lost(*it, true))),
         );

@@ -72,7 +72,8 @@ pub const LEVELS: &[(i16, &str)] = &[
     (
         BALANCER,
         "the controller rebuilds the replicas of lost brokers, relieves full disks and repairs \
-         the rack spread by itself, unless balancer.mode is off",
+         the rack spread by itself, unless balancer.mode is off; a broker can have several log \
+         directories",
     ),
 ];
 

@@ -95,7 +95,8 @@ impl Disk {
                 Ok(File(FileKind::Real(file), self.1.clone()))
             }
             DiskKind::Sim(world) => {
-                let file = world.disk().open(world, path.as_ref(), options).await?;
+                let file =
+                    world.disk().at(path.as_ref()).open(world, path.as_ref(), options).await?;
                 Ok(File(FileKind::Sim(file), self.1.clone()))
             }
         }
@@ -106,7 +107,9 @@ impl Disk {
     pub async fn create_dir_all(&self, path: impl AsRef<Path>) -> io::Result<()> {
         match &self.0 {
             DiskKind::Real(disk) => disk.create_dir_all(path.as_ref()).await,
-            DiskKind::Sim(world) => world.disk().create_dir_all(world, path.as_ref()).await,
+            DiskKind::Sim(world) => {
+                world.disk().at(path.as_ref()).create_dir_all(world, path.as_ref()).await
+            }
         }
     }
 
@@ -115,7 +118,9 @@ impl Disk {
         let _io = IoInFlight::begin(&self.1, IoKind::Sync, 0);
         match &self.0 {
             DiskKind::Real(disk) => disk.sync_dir(path.as_ref()).await,
-            DiskKind::Sim(world) => world.disk().sync_dir(world, path.as_ref()).await,
+            DiskKind::Sim(world) => {
+                world.disk().at(path.as_ref()).sync_dir(world, path.as_ref()).await
+            }
         }
     }
 
@@ -125,7 +130,7 @@ impl Disk {
             DiskKind::Real(disk) => disk.create_dirs_all(paths).await,
             DiskKind::Sim(world) => {
                 for path in paths {
-                    world.disk().create_dir_all(world, &path).await?;
+                    world.disk().at(&path).create_dir_all(world, &path).await?;
                 }
                 Ok(())
             }
@@ -150,7 +155,7 @@ impl Disk {
                     file.sync().await?;
                 }
                 for dir in dirs {
-                    world.disk().sync_dir(world, &dir).await?;
+                    world.disk().at(&dir).sync_dir(world, &dir).await?;
                 }
                 Ok(())
             }
@@ -161,7 +166,7 @@ impl Disk {
     pub async fn list(&self, path: impl AsRef<Path>) -> io::Result<Vec<String>> {
         match &self.0 {
             DiskKind::Real(disk) => disk.list(path.as_ref()).await,
-            DiskKind::Sim(world) => world.disk().list(world, path.as_ref()).await,
+            DiskKind::Sim(world) => world.disk().at(path.as_ref()).list(world, path.as_ref()).await,
         }
     }
 
@@ -169,7 +174,9 @@ impl Disk {
     pub async fn rename(&self, from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result<()> {
         match &self.0 {
             DiskKind::Real(disk) => disk.rename(from.as_ref(), to.as_ref()).await,
-            DiskKind::Sim(world) => world.disk().rename(world, from.as_ref(), to.as_ref()).await,
+            DiskKind::Sim(world) => {
+                world.disk().at(from.as_ref()).rename(world, from.as_ref(), to.as_ref()).await
+            }
         }
     }
 
@@ -178,7 +185,9 @@ impl Disk {
         let _io = IoInFlight::begin(&self.1, IoKind::Metadata, 0);
         match &self.0 {
             DiskKind::Real(disk) => disk.remove_file(path.as_ref()).await,
-            DiskKind::Sim(world) => world.disk().remove_file(world, path.as_ref()).await,
+            DiskKind::Sim(world) => {
+                world.disk().at(path.as_ref()).remove_file(world, path.as_ref()).await
+            }
         }
     }
 
@@ -187,7 +196,9 @@ impl Disk {
         let _io = IoInFlight::begin(&self.1, IoKind::Metadata, 0);
         match &self.0 {
             DiskKind::Real(disk) => disk.remove_dir_all(path.as_ref()).await,
-            DiskKind::Sim(world) => world.disk().remove_dir_all(world, path.as_ref()).await,
+            DiskKind::Sim(world) => {
+                world.disk().at(path.as_ref()).remove_dir_all(world, path.as_ref()).await
+            }
         }
     }
 
@@ -195,7 +206,9 @@ impl Disk {
     pub async fn exists(&self, path: impl AsRef<Path>) -> io::Result<bool> {
         match &self.0 {
             DiskKind::Real(disk) => disk.exists(path.as_ref()).await,
-            DiskKind::Sim(world) => world.disk().exists(world, path.as_ref()).await,
+            DiskKind::Sim(world) => {
+                world.disk().at(path.as_ref()).exists(world, path.as_ref()).await
+            }
         }
     }
 
@@ -208,7 +221,9 @@ impl Disk {
     pub async fn space(&self, path: impl AsRef<Path>) -> io::Result<DiskSpace> {
         match &self.0 {
             DiskKind::Real(disk) => disk.space(path.as_ref()).await,
-            DiskKind::Sim(world) => world.disk().space(world, path.as_ref()).await,
+            DiskKind::Sim(world) => {
+                world.disk().at(path.as_ref()).space(world, path.as_ref()).await
+            }
         }
     }
 
@@ -231,7 +246,9 @@ impl Disk {
     ) -> io::Result<Vec<u8>> {
         match &self.0 {
             DiskKind::Real(disk) => disk.read_to_end(path.as_ref(), bytes_max).await,
-            DiskKind::Sim(world) => world.disk().read_to_end(world, path.as_ref(), bytes_max).await,
+            DiskKind::Sim(world) => {
+                world.disk().at(path.as_ref()).read_to_end(world, path.as_ref(), bytes_max).await
+            }
         }
     }
 
@@ -245,7 +262,9 @@ impl Disk {
         let _io = IoInFlight::begin(&self.1, IoKind::Write, bytes.len() as u64);
         match &self.0 {
             DiskKind::Real(disk) => disk.replace(path, &temporary, bytes).await,
-            DiskKind::Sim(world) => world.disk().replace(world, path, &temporary, bytes).await,
+            DiskKind::Sim(world) => {
+                world.disk().at(path).replace(world, path, &temporary, bytes).await
+            }
         }
     }
 
@@ -260,7 +279,7 @@ impl Disk {
                 Ok(DirectoryLock { _held: LockKind::Real { _file: file } })
             }
             DiskKind::Sim(world) => {
-                let lock = world.disk().lock(world, path.as_ref()).await?;
+                let lock = world.disk().at(path.as_ref()).lock(world, path.as_ref()).await?;
                 Ok(DirectoryLock { _held: LockKind::Sim { _lock: lock } })
             }
         }
@@ -425,6 +444,14 @@ impl File {
             FileKind::Sim(_) => Ok(()),
         }
     }
+}
+
+/// Whether a read failed because of the device or the file system, and not for lack of resources or
+/// of permission.
+pub fn is_unreadable(error: &io::Error) -> bool {
+    [libc::EIO, libc::ENOTDIR, libc::ESTALE]
+        .map(|it| io::Error::from_raw_os_error(it).kind())
+        .contains(&error.kind())
 }
 
 /// Checks that a write is block-aligned and covers only published bytes.

@@ -25,7 +25,7 @@ mod world;
 pub use chunk::{
     BLOCK_BYTES, Chunk, ChunkFull, ChunkSlice, Frame, PoolStats, ReadBlock, round_up_to_block,
 };
-pub use disk::{DirectoryLock, Disk, DiskSpace, File, FileSystem, OpenOptions};
+pub use disk::{DirectoryLock, Disk, DiskSpace, File, FileSystem, OpenOptions, is_unreadable};
 pub use lag::LoopLag;
 pub use map::{Map, Set};
 pub use mesh::{Mesh, MeshBuilder, MeshFull};

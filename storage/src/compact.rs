@@ -199,7 +199,7 @@ impl StoreInner {
             self.world.yield_if_needed().await;
             let config = log.config();
             let Some(settings) = config.compaction else { continue };
-            if log.is_being_deleted() || log.is_offline() || log.is_uncompactable() {
+            if log.is_being_deleted() || log.is_offline() || log.skips_compaction() {
                 continue;
             }
             let settled = log.decided_offset();

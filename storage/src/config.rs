@@ -22,9 +22,9 @@ pub struct DirectoryOwner {
 /// Configuration of one shard's store.
 #[derive(Debug, Clone)]
 pub struct StoreConfig {
-    /// The log directory, which all shards of a broker share.
+    /// The log directory, which several shards may share.
     pub dir: PathBuf,
-    /// The shard that owns this store's journal.
+    /// The number of this store's journal in the directory.
     pub shard: ShardId,
     /// Maximum total size of the shard's journal files, in bytes.
     pub journal_bytes: u64,
@@ -83,6 +83,8 @@ pub struct Tuning {
     pub read_ahead_bytes: usize,
     /// Flushed data, in bytes, that stays cached even if no reader is known to want it.
     pub cache_reserve_bytes: u64,
+    /// Whether the broker moves replicas between its shards whatever their load, for simulations.
+    pub moves_at_random: bool,
     /// The most record bytes that a shard validates or searches without yielding; see
     /// [`INLINE_COST_MAX`]. A more expensive batch is processed on another thread.
     pub inline_cost_max: usize,
@@ -106,6 +108,7 @@ impl Default for Tuning {
             marker_ms: 40,
             read_ahead_bytes: 128 << 10,
             cache_reserve_bytes: 8 << 20,
+            moves_at_random: false,
             inline_cost_max: INLINE_COST_MAX,
             offsets_per_step: 4_096,
             leader_changes_per_step: 1_000,

@@ -42,6 +42,6 @@ pub use log::{
 };
 pub use manifest::{DataDir, Manifest, SweepReport, make_durable_dir};
 pub use store::{
-    DamagedRange, RecoveryReport, RecoveryRule, ReshardReport, Store, StoreStats, Ticket,
-    WriteProgress,
+    DamagedRange, DetachedLog, FilePart, LogFiles, RecoveryReport, RecoveryRule, ReshardReport,
+    Store, StoreStats, Ticket, WriteProgress,
 };

@@ -316,9 +316,9 @@ impl Log {
         self.0.id
     }
 
-    /// Whether the log is being deleted.
+    /// Whether the log is being deleted, or is leaving this store.
     pub(crate) fn is_being_deleted(&self) -> bool {
-        self.0.state.borrow().lifecycle != Lifecycle::Live
+        self.0.state.borrow().lifecycle != Lifecycle::Live || self.is_detached()
     }
 
     pub(crate) fn set_lifecycle(&self, lifecycle: Lifecycle) {

@@ -29,6 +29,7 @@ mod schedule;
 pub(crate) mod scheduler;
 mod space;
 mod stats;
+mod transfer;
 mod writer;
 
 pub use report::{DamagedRange, RecoveryReport, RecoveryRule};
@@ -36,6 +37,7 @@ pub use reshard::ReshardReport;
 pub use space::WriteProgress;
 pub use stats::StoreStats;
 pub(crate) use stats::add as count;
+pub use transfer::{DetachedLog, FilePart, LogFiles};
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -94,6 +96,8 @@ pub(crate) struct StoreInner {
     pub(crate) by_id: RefCell<BTreeMap<u32, Log>>,
     /// Partitions whose files are being removed.
     pub(crate) deleting: RefCell<BTreeSet<TopicPartition>>,
+    /// Detached logs and unfinished copies. Their partitions are also in `deleting`.
+    pub(crate) transfers: RefCell<BTreeMap<TopicPartition, Log>>,
     pub(crate) next_log: Cell<u32>,
     pub(crate) scheduler: scheduler::Scheduler,
     /// The time and the shard's busy time at the last check, and whether it was CPU bound.
@@ -361,6 +365,11 @@ impl Store {
         if let Some(Err(error)) = file.map(|file| file.check_device()) {
             self.0.fence("use the device", error);
         }
+    }
+
+    /// Fences the store, because its directory has failed for `reason`.
+    pub fn fence(&self, reason: &str) {
+        self.0.fence("use the directory", io::Error::other(reason));
     }
 
     /// Waits until the store is fenced by a disk failure.

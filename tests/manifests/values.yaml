@@ -4,6 +4,7 @@ seccompProfile: {type: Localhost, localhostProfile: corelog.json}
 broker:
   replicas: 5
   storage: {size: 1Ti, className: fast}
+  extraVolumes: [{size: 1Ti, className: fast}, {size: 500Gi}]
   registry: true
   config: |
     authorization = "acl"

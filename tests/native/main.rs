@@ -53,6 +53,7 @@ fn serving() -> &'static ServingInfo {
             rack: Some("here".to_owned()),
             shards: 2,
             storage_shards: None,
+            log_dirs: Vec::new(),
             io: None,
             memory_bytes: 512 << 20,
             journal_bytes: 64 << 20,

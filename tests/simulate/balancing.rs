@@ -1,7 +1,7 @@
 //! The balancer in the schedules. With its default times, it would rarely act within one.
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

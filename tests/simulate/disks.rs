@@ -111,6 +111,10 @@ pub(crate) async fn harm_one_disk(injector: &mut FaultInjector, fault: Fault, br
         has_freed_space |= disk.faults().capacity_bytes.is_some_and(|it| disk.used_bytes() < it);
     }
     let ClusterNode::Broker(id) = broker else { return };
+    if injector.machines.log_dirs.len() > 1 {
+        // The replicas on its other disk stay in sync.
+        return injector.recover_fully().await;
+    }
     let has_left = |it: &PartitionView| !it.in_sync.contains(&id.into());
     let partitions = probe.partitions().await;
     if !partitions.iter().all(has_left) {
@@ -142,8 +146,12 @@ pub(crate) async fn fill_all_disks(injector: &mut FaultInjector) {
     for _ in 0..3 {
         probe.write_all(LARGE, TIMEOUT).await;
     }
-    let disks: Vec<SimDisk> =
-        brokers().map(|it| injector.machines.sim.disk(it.machine())).collect();
+    let disks: Vec<SimDisk> = brokers()
+        .flat_map(|it| {
+            let root = injector.machines.sim.disk(it.machine());
+            injector.machines.log_dirs.iter().map(move |dir| root.at(dir.as_ref()))
+        })
+        .collect();
     disks.iter().for_each(fill);
     probe.world().sleep(WRITE_WITHIN).await;
     let partitions = probe.partitions().await;

@@ -330,7 +330,7 @@ impl FaultInjector {
                 Some(ExpectedFailure::Damaged) => {
                     tracing::info!(?member, why, "the node rejected its damaged directory");
                     self.mark("", "a node rejects its damaged data directory");
-                    self.machines.sim.replace_disk(member.machine(), self.seeded.bits());
+                    self.machines.replace_disk(member, self.seeded.bits());
                     self.expected_failures.remove(&member);
                 }
                 Some(ExpectedFailure::Failing(until)) if until.is_none_or(|until| now < until) => {
@@ -465,7 +465,7 @@ impl FaultInjector {
 
     async fn replace_disk(&mut self, member: ClusterNode) {
         self.prepare_damage().await;
-        self.machines.sim.replace_disk(member.machine(), self.seeded.bits());
+        self.machines.replace_disk(member, self.seeded.bits());
         self.note_down(member);
     }
 

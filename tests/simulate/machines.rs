@@ -12,7 +12,7 @@ use metadata::Record;
 use protocol::formats::{DISK_STATES, FORMATS};
 use protocol::{BrokerId, Offset};
 use runtime::TaskClass;
-use runtime::sim::{NodeId, Sim, SimObjects, WriteCache};
+use runtime::sim::{NodeId, Sim, SimDisk, SimObjects, WriteCache};
 use runtime::sync::Notify;
 
 pub(crate) const COORDINATORS: u8 = 3;
@@ -102,6 +102,13 @@ pub(crate) struct Machines {
     storage_shards: Rc<RefCell<BTreeMap<u8, usize>>>,
     /// The size of the brokers' journal files.
     pub(crate) ring_file_bytes: u64,
+    /// The brokers' log directories. The machine's disk holds `/data`, and each other one has its
+    /// own.
+    pub(crate) log_dirs: &'static [&'static str],
+    /// Whether a broker with an offline directory is reported like one that has exited.
+    pub(crate) reports_offline: bool,
+    /// Whether the brokers move replicas between their shards whatever the load is.
+    pub(crate) moves_at_random: bool,
     /// The rack of each broker, one character each.
     pub(crate) racks: &'static str,
     /// Broker settings that replace the defaults.
@@ -133,6 +140,9 @@ impl Machines {
             ring_file_bytes: tiny().ring_file_bytes,
             settings: Vec::new(),
             racks: "",
+            log_dirs: &["/data"],
+            reports_offline: false,
+            moves_at_random: false,
             ended: Rc::default(),
             ends: Rc::default(),
         }
@@ -176,6 +186,16 @@ impl Machines {
         ended.borrow_mut().remove(&member);
         let world = self.sim.world(member.machine());
         self.sim.disk(member.machine()).set_write_cache(self.write_cache);
+        let disk = self.sim.disk(member.machine());
+        if self.log_dirs.len() > 1
+            && disk.files().is_empty()
+            && self.log_dirs.iter().all(|it| disk.at(it.as_ref()).files().is_empty())
+        {
+            self.log_dirs
+                .iter()
+                .filter(|it| **it != "/data")
+                .for_each(|it| disk.mount(it, Some(SimDisk::new(world.random()))));
+        }
         let machines = self.clone();
         world.clone().spawn(TaskClass::Serve, async move {
             let outcome = match member {
@@ -191,9 +211,11 @@ impl Machines {
                     served.await.map_err(|error| error.to_string())
                 }
                 ClusterNode::Broker(id) => {
-                    let count = machines.next_shards(id);
+                    let count = machines.next_shards(id) + machines.log_dirs.len() - 1;
                     let shards = machines.sim.shards(member.machine(), count);
                     let mut config = broker_config(id, count);
+                    config.log_dirs = machines.log_dirs.iter().map(Into::into).collect();
+                    config.tuning.moves_at_random = machines.moves_at_random;
                     config.rack = machines.racks.chars().nth(usize::from(id) - 1).map(String::from);
                     config.storage_shards = machines.storage_shards(id);
                     config.object_storage =
@@ -217,13 +239,42 @@ impl Machines {
                     if machines.without_capacity == Some(member) {
                         config.limits.partitions_max = 0;
                     }
-                    let served = broker::serve(shards, config, |_| {});
-                    served.await.map_err(|error| error.to_string())
+                    let served = async {
+                        broker::serve(shards, config, |_| {})
+                            .await
+                            .map_err(|error| error.to_string())
+                    };
+                    match machines.reports_offline {
+                        true => {
+                            futures_lite::future::or(
+                                served,
+                                crate::directories::until_offline(&world, id),
+                            )
+                            .await
+                        }
+                        false => served.await,
+                    }
                 }
             };
             ended.borrow_mut().insert(member, outcome);
             machines.ends.notify_all();
         });
+    }
+
+    /// Kills a node and replaces the disk of `/data`. Sometimes its other disks are kept.
+    pub(crate) fn replace_disk(&self, member: ClusterNode, seed: u64) {
+        let old = self.sim.disk(member.machine()).kill();
+        self.sim.replace_disk(member.machine(), seed);
+        let (new, is_broker) =
+            (self.sim.disk(member.machine()), matches!(member, ClusterNode::Broker(_)));
+        for path in self
+            .log_dirs
+            .iter()
+            .filter(|it| **it != "/data" && is_broker && !seed.is_multiple_of(4))
+        {
+            new.mount(path, Some(old.at(path.as_ref())));
+            new.plant("/data/replacement", &[]).expect("the disk is empty");
+        }
     }
 
     /// Waits until a node exits by itself.
@@ -315,6 +366,7 @@ pub(crate) fn broker_config(id: u8, shards: usize) -> BrokerConfig {
         rack: None,
         shards,
         storage_shards: None,
+        log_dirs: Vec::new(),
         io: None,
         memory_bytes: 32 << 20,
         journal_bytes: 2 << 20,

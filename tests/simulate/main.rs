@@ -16,6 +16,7 @@ mod background;
 mod balancing;
 mod coverage;
 mod damage;
+mod directories;
 mod disaster;
 mod disks;
 mod fault;

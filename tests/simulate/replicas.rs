@@ -56,15 +56,25 @@ fn id_of(topic: &TopicView, partition: &PartitionView) -> TopicPartition {
 
 /// Recovers the stores on `disk`, and calls `visit` with each log.
 async fn recover(machines: &Machines, disk: SimDisk, mut visit: impl AsyncFnMut(Log)) {
-    let sim = &machines.sim;
+    for dir in machines.log_dirs {
+        recover_directory(&machines.sim, disk.at(dir.as_ref()), dir, &mut visit).await;
+    }
+}
+
+async fn recover_directory(
+    sim: &runtime::sim::Sim,
+    disk: SimDisk,
+    dir: &str,
+    visit: &mut impl AsyncFnMut(Log),
+) {
     disk.set_faults(DiskFaults::instant());
     sim.set_disk(INSPECTOR, disk);
-    let manifest = Manifest::read(&sim.world(INSPECTOR), "/data".as_ref()).await;
+    let manifest = Manifest::read(&sim.world(INSPECTOR), dir.as_ref()).await;
     for context in sim.shards(INSPECTOR, manifest.expect("an intact disk").shards as usize) {
         let config = StoreConfig {
             journal_bytes: 2 << 20,
             tuning: tiny(),
-            ..StoreConfig::new("/data", context.shard)
+            ..StoreConfig::new(dir, context.shard)
         };
         let open = async || {
             Store::open(context.world.clone(), config.clone()).await.expect("an intact disk").0
@@ -102,7 +112,9 @@ pub(crate) async fn check_durable(machines: &Machines, world: &World, seed: u64)
     let mut ends = BTreeMap::new();
     for (disk, id) in disks.into_iter().zip(1..) {
         let note = async |log: Log| {
-            ends.insert((log.partition(), id), log.log_end_offset().get());
+            // A move leaves two logs for a moment.
+            let end = ends.entry((log.partition(), id)).or_default();
+            *end = log.log_end_offset().get().max(*end);
         };
         recover(machines, disk, note).await;
     }

@@ -22,7 +22,7 @@ use crate::load::{
 use crate::machines::{Machines, all_nodes};
 use crate::mix::{Mix, pick};
 use crate::witness::Witness;
-use crate::{HERE, Totals, balancing, disaster, operator, tiering, verify};
+use crate::{HERE, Totals, balancing, directories, disaster, operator, tiering, verify};
 
 /// Virtual time within which every partition must accept records again after healing.
 const PROGRESS: Duration = Duration::from_secs(40);
@@ -69,6 +69,7 @@ async fn simulate_cluster(sim: Sim, world: World, only: String) -> Totals {
     // Not drawn from `seeded`, which would change the schedules of the regression seeds.
     machines.has_authorization = sim.seed() % 8 == 6;
     machines.changes_storage_shards = machines.changes_shards && sim.seed() % 7 == 3;
+    directories::configure(&mut machines);
     let rotations = Rc::new(Cell::new(0));
     if machines.has_authorization {
         world.spawn(TaskClass::Serve, rotate_keys(world.clone(), Rc::downgrade(&rotations)));
@@ -78,6 +79,7 @@ async fn simulate_cluster(sim: Sim, world: World, only: String) -> Totals {
     start_clients(&world, &load).await;
     let has_balancer = !machines.is_before_disk_states;
     let balancer = (has_balancer && sim.seed() % 3 == 1).then(|| balancing::accelerate(&world));
+    let moves = (machines.log_dirs.len() > 1).then(|| directories::request_moves(&world));
     let witness = Witness::new(&sim.world(NodeId(45)));
 
     let mut injector =
@@ -113,6 +115,13 @@ async fn simulate_cluster(sim: Sim, world: World, only: String) -> Totals {
     }
     for mark in balancer.and_then(Rc::into_inner).unwrap_or_default().into_inner() {
         injector.mark("", mark);
+    }
+    if let Some(count) = moves.and_then(Rc::into_inner) {
+        if count.get() > 0 {
+            injector.mark("", "a replica moves to another directory");
+        }
+        injector.recover_fully().await;
+        injector.supervise(directories::until_settled(&world)).await;
     }
     if has_balancer {
         injector.supervise(balancing::pause(&world)).await;

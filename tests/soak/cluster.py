@@ -18,6 +18,7 @@ from report import until
 
 QUORUM = (1, 2, 3)
 EXTRA_NODE = 4
+WITH_TWO_DISKS = (2, 3)
 KAFKA_PORT, NATIVE_PORT, COORDINATOR_PORT, ADMIN_PORT, REGISTRY_PORT = 9092, 9192, 9292, 9644, 8081
 FIRST_GROUP_ID = 25_000
 INTERNAL_TOPICS = ["__consumer_offsets", "__transaction_state", "__share_group_state", "_schemas"]
@@ -70,8 +71,9 @@ class Server(Node):
 
     def __init__(self, cluster, node_id):
         super().__init__("setpriv", [], cluster.work / f"node-{node_id}.log")
-        self.disk = Disk(cluster.work / f"node-{node_id}")
-        self.cluster, self.id, self.directory = cluster, node_id, self.disk.mount_point / "data"
+        self.disks = [Disk(cluster.work / f"node-{node_id}{it}") for it in ("ab" if node_id in WITH_TWO_DISKS else "a")]
+        self.log_dirs = [it.mount_point / "data" for it in self.disks]
+        self.cluster, self.id, self.directory = cluster, node_id, self.log_dirs[0]
         self.shards, self.storage_shards, self.is_wanted = 2, 2, False
         iptables(f"-t mangle -A OUTPUT -p tcp --syn -m owner "
                  f"--gid-owner {FIRST_GROUP_ID + node_id} -j CONNMARK --set-mark {node_id}")
@@ -81,6 +83,7 @@ class Server(Node):
                  "registry": REGISTRY_PORT}
         flags = {
             "id": self.id, "dir": self.directory, "config": self.cluster.work / "server.toml",
+            "log-dirs": ",".join(map(str, self.log_dirs)),
             "quorum": ",".join(f"{it}@{address(it)}:{COORDINATOR_PORT}" for it in QUORUM),
             "rack": f"rack-{self.id}", "shards": self.shards, "memory": "64MiB",
             "storage-shards": self.storage_shards, "object-storage": self.cluster.object_store,

@@ -20,7 +20,7 @@ ON_ONE_NODE = (*TOLERATED, "crash_loop", "reshard", "lose_disk", "block_connecti
                "drop_responses", "exhaust_descriptors")
 # These involve every node, so they start before a fault on one node and end after it.
 ON_CLUSTER = ("kill_all", "reassign", "lower_replication_factor", "add_or_remove_broker",
-              "rotate_key")
+              "rotate_key", "move_between_disks")
 NAMES = ON_ONE_NODE + ON_CLUSTER
 # How long a fault lasts, in seconds. Most exceed delete.retention.ms.
 DURATIONS = (1, 3, 8, 12, 20)
@@ -113,7 +113,7 @@ class Faults:
     @contextmanager
     def reshard(self, node):
         self.random.choice([node.stop, node.kill])()
-        layouts = [(shards, storage) for shards in (1, 2, 3) for storage in range(1, shards + 1)]
+        layouts = [(shards, storage) for shards in (1, 2, 3) for storage in range(len(node.disks), shards + 1)]
         layouts.remove((node.shards, node.storage_shards))
         node.shards, node.storage_shards = self.random.choice(layouts)
         node.start()
@@ -123,7 +123,10 @@ class Faults:
     def lose_disk(self, node):
         """Each round starts with all replicas in sync, so another replica has every record."""
         node.kill()
-        shutil.rmtree(node.directory)
+        shutil.rmtree(lost := self.random.choice(node.log_dirs))
+        if len(node.log_dirs) > 1:
+            lost.mkdir()
+            self.cluster.insist("log", "replace-dir", lost)
         time.sleep(self.random.choice([0, 4]))
         node.start()
         yield
@@ -132,11 +135,11 @@ class Faults:
     def fail_disk(self, node):
         """Every write and sync fails, so the node may exit. It restarts with what was synced."""
         node.is_wanted = False
-        node.disk.fail()
+        (disk := self.random.choice(node.disks)).fail()
         yield
         node.kill()
-        node.disk.unmount()
-        node.disk.mount()
+        disk.unmount()
+        disk.mount()
         node.start()
 
     @contextmanager
@@ -156,6 +159,14 @@ class Faults:
             node.kill()
         for node in nodes:
             node.start()
+        yield
+
+    @contextmanager
+    def move_between_disks(self, _node):
+        for node in self.cluster.nodes.values():
+            if len(node.log_dirs) > 1:
+                source, target = self.random.sample(node.log_dirs, 2)
+                self.cluster.run("cluster", "log-dirs", "move", "--broker", node.id, "--from", source, "--to", target)
         yield
 
     @contextmanager

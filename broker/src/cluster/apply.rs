@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use metadata::config::TopicConfig;
+use metadata::directories::DirectoryRecord;
 use metadata::image::{ApplyError, ConfigMap};
 use metadata::{Changes, Image, Record, Topic, topic_name};
 use protocol::{LeaderEpoch, TopicPartition};
@@ -82,16 +83,19 @@ pub(crate) fn split_leader_changes(
     }
 }
 
-/// Returns the replicas that `records` newly assign to this broker.
-pub(crate) fn newly_assigned(shard: &Shard, records: &[Record]) -> BTreeSet<TopicPartition> {
+/// Returns the replicas that `records` assign to this broker or to one of its directories.
+pub(crate) fn mentioned_replicas(shard: &Shard, records: &[Record]) -> BTreeSet<TopicPartition> {
     let own_id = shard.node.broker_id;
     let assigned = records.iter().filter_map(|record| match record {
         Record::Partition(partition) if partition.replicas.contains(&own_id) => {
             Some(TopicPartition { topic: partition.topic, index: partition.index })
         }
+        Record::Directory(DirectoryRecord::Assigned(broker, id, ..)) if *broker == own_id => {
+            Some(*id)
+        }
         _ => None,
     });
-    assigned.filter(|id| shard.view.owner(*id).is_none()).collect()
+    assigned.collect()
 }
 
 /// The result of [`create_replica_logs`].
@@ -118,7 +122,8 @@ pub(crate) async fn create_replica_logs(
     // An earlier replica of the partition may have existed on any shard. While its files are still
     // being deleted, the deletion would also remove the new log's files.
     for id in ShardId::all(shard.count()) {
-        let candidates = missing.clone();
+        let candidates =
+            Vec::from_iter(missing.iter().copied().filter(|it| shard.may_own(image, *it, id)));
         let taken = shard.on(id, move |target_shard: Rc<Shard>| async move {
             candidates
                 .into_iter()
@@ -133,7 +138,9 @@ pub(crate) async fn create_replica_logs(
             ));
         }
     }
-    created.owners = assign_to_shards(shard, image, missing).await;
+    let placed =
+        missing.into_iter().filter_map(|id| Some((id, shard.assigned_directory(image, id)?)));
+    created.owners = assign_to_shards(shard, image, placed.collect()).await;
     for (owner, ids) in by_shard(shard, &created.owners) {
         let create = shard.on(owner, move |target_shard: Rc<Shard>| async move {
             target_shard.create_logs(ids).await
@@ -149,23 +156,29 @@ pub(crate) async fn create_replica_logs(
 /// overrides.
 type Configs = BTreeMap<ConfigMap, Rc<TopicConfig>>;
 
-async fn assign_to_shards(
+/// Chooses a shard for each partition, among those of the directory at the given position.
+pub(super) async fn assign_to_shards(
     shard: &Shard,
     image: &Image,
-    partitions: BTreeSet<TopicPartition>,
+    partitions: Vec<(TopicPartition, usize)>,
 ) -> Vec<PartitionOwner> {
     let role = |id: TopicPartition| {
         let assignment = image.partition(id.topic, id.index);
         assignment.map_or(Role::Follower, |it| Role::of(shard.node.broker_id, &it.replicas))
     };
-    let topics = partitions.iter().map(|it| it.topic).collect();
+    let topics = partitions.iter().map(|it| it.0.topic).collect();
     let mut loads = ShardLoads::new(shard.config.storage_shards(), topics);
     for (count, (id, owner)) in shard.view.owners().into_iter().enumerate() {
         loads.add(owner.index(), id.topic, role(id));
         shard.world.yield_after(count).await;
     }
-    let assign = |id: TopicPartition| {
-        let owner = loads.assign(id.topic, role(id), shard.config.limits.partitions_max);
+    let assign = |(id, directory): (TopicPartition, usize)| {
+        let owner = loads.assign(
+            id.topic,
+            role(id),
+            shard.config.limits.partitions_max,
+            shard.config.shards_of(directory).map(ShardId::index),
+        );
         (id, ShardId(u16::try_from(owner).unwrap_or(0)))
     };
     shard.world.collect(partitions.into_iter().map(assign)).await
@@ -183,6 +196,11 @@ fn by_shard(shard: &Shard, owners: &[PartitionOwner]) -> Vec<(ShardId, Vec<Topic
 }
 
 impl Shard {
+    /// Whether `owner` uses the directory to which `image` assigns the replica.
+    pub(crate) fn may_own(&self, image: &Image, id: TopicPartition, owner: ShardId) -> bool {
+        self.assigned_directory(image, id) == Some(self.config.directory_of(owner))
+    }
+
     /// Creates empty logs and waits until they are durable. Returns the partitions that failed,
     /// each with the reason.
     async fn create_logs(&self, ids: Vec<TopicPartition>) -> Vec<(TopicPartition, String)> {
@@ -232,10 +250,21 @@ impl Shard {
         owners: &[PartitionOwner],
     ) -> Result<(), ApplyError> {
         let mut changes = self.view.advance(&self.world, next).await?;
+        let image = self.view.image();
+        for &id in changes
+            .partitions
+            .iter()
+            .filter(|it| self.has_several_directories() && !self.view.moves.is_handing_over(**it))
+        {
+            if self.view.owner(id).is_some_and(|it| !self.may_own(&image, id, it))
+                && let Some(topic) = image.live_or_deleted_topic(id.topic)
+            {
+                self.remove_replica(topic, id);
+            }
+        }
         self.view.set_owners(owners);
         // A log may be created some time after its partition first appeared in the image.
         changes.partitions.extend(owners.iter().map(|(id, _)| *id));
-        let image = self.view.image();
         let deleted = changes.deleted.iter().chain(&changes.purged);
         let (restorable, purged): (Vec<_>, Vec<_>) =
             deleted.partition(|topic| image.keeps_logs_of(topic.id));
@@ -309,6 +338,16 @@ impl Shard {
         let own_id = self.node.broker_id;
         if self.defer_if_truncating(id) || self.tiering.restarting.borrow().contains(&id) {
             return;
+        }
+        let is_moving = self
+            .view
+            .moves
+            .handover
+            .get()
+            .is_some_and(|it| it.0 == id && it.1 < assignment.leader_epoch);
+        if is_moving || self.is_offline() {
+            self.resign(topic, id);
+            return self.unfollow(id);
         }
         let Some(log) = self.store.log(id) else {
             return tracing::error!(partition = %id, "a partition owned by this shard has no log");
@@ -393,7 +432,9 @@ impl Shard {
             self.resign(topic, id);
             self.unfollow(id);
             self.shares.remove_partition(id);
-            self.delete_log(id);
+            if !self.is_offline() && !self.view.moves.is_handing_over(id) {
+                self.delete_log(id);
+            }
         }
     }
 

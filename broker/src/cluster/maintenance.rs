@@ -22,6 +22,14 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A new DNS name may take a few seconds to resolve.
 const CONNECT_ATTEMPTS: u32 = 5;
 
+/// After a quorum recovery, the controller must learn of the other brokers before it stops waiting
+/// for this one. A failure is retried later.
+pub(crate) async fn before_serving(shard: &Rc<Shard>) {
+    if metadata::recovery::generation(shard.view.image().version().get()) > 0 {
+        marker_file::recover(shard).await;
+    }
+}
+
 /// Fetches the controller's settings once, and starts the tasks. `is_new` is true at the first
 /// start with this data directory.
 pub(crate) async fn start(shard: &Rc<Shard>, is_new: bool) {
@@ -36,6 +44,7 @@ pub(crate) async fn start(shard: &Rc<Shard>, is_new: bool) {
     world.spawn(TaskClass::Serve, marker_file::maintain(Rc::clone(shard)));
     world.spawn(TaskClass::Serve, log_ends::report(Rc::clone(shard)));
     world.spawn(TaskClass::Serve, internal_replicas::maintain(Rc::clone(shard), is_new));
+    super::moves::start(shard);
     world.spawn(TaskClass::Background, load::report(Rc::clone(shard)));
     world.spawn(TaskClass::Background, check_advertised_address(Rc::clone(shard)));
 }

@@ -54,16 +54,23 @@ impl ShardLoads {
         }
     }
 
-    /// Chooses and counts the shard of a new replica: among those with fewer than `replicas_max`,
-    /// the one with the fewest of the same topic and role, then of the same role, and then in all.
-    pub(crate) fn assign(&mut self, topic: TopicId, role: Role, replicas_max: usize) -> usize {
+    /// Chooses and counts the shard of a new replica: among the ascending `candidates` with fewer
+    /// than `replicas_max`, the one with the fewest of the same topic and role, then of the same
+    /// role, and then in all.
+    pub(crate) fn assign(
+        &mut self,
+        topic: TopicId,
+        role: Role,
+        replicas_max: usize,
+        candidates: impl Iterator<Item = usize>,
+    ) -> usize {
         let [of_topic, of_role] = [Some(topic), None].map(|it| self.by_role.get(&(it, role)));
         let key = |shard: &usize| {
             let (all, count) =
                 (self.all[*shard], |it: Option<&Vec<usize>>| it.map_or(0, |it| it[*shard]));
             (all >= replicas_max, count(of_topic), count(of_role), all)
         };
-        let shard = (0..self.all.len()).min_by_key(key).unwrap_or(0);
+        let shard = candidates.take_while(|it| *it < self.all.len()).min_by_key(key).unwrap_or(0);
         self.add(shard, topic, role);
         shard
     }
@@ -137,7 +144,7 @@ mod tests {
             let mut loads = ShardLoads::new(shards, [TOPIC].into());
             let roles = replicas(brokers, 3, 100).into_iter().map(|it| it.1);
             let assigned: Vec<_> =
-                roles.map(|role| (role, loads.assign(TOPIC, role, usize::MAX))).collect();
+                roles.map(|role| (role, loads.assign(TOPIC, role, usize::MAX, 0..))).collect();
             for (role, _) in &assigned {
                 let same = assigned.iter().filter(|it| it.0 == *role).map(|it| it.1);
                 assert!(
@@ -155,10 +162,10 @@ mod tests {
         let mut loads = ShardLoads::new(3, topics.clone().collect());
         let roles = [Role::PreferredLeader, Role::Follower, Role::Follower].into_iter().cycle();
         let assigned: Vec<_> =
-            topics.zip(roles).map(|(topic, role)| loads.assign(topic, role, 9)).collect();
+            topics.zip(roles).map(|(topic, role)| loads.assign(topic, role, 9, 0..)).collect();
         assert_eq!(imbalance(3, assigned.into_iter().step_by(3)), 1);
         (0..9).for_each(|_| loads.add(1, TOPIC, Role::Follower));
-        assert!((0..6).all(|_| loads.assign(TOPIC, Role::PreferredLeader, 9) != 1));
+        assert!((0..6).all(|_| loads.assign(TOPIC, Role::PreferredLeader, 9, 0..) != 1));
     }
 
     #[test]

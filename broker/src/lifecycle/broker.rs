@@ -22,7 +22,7 @@ use runtime::{
     IoBackend, ListenOptions, MeshBuilder, PortClaim, ShardContext, ShardId, ShardsConfig,
     TaskClass, World, block_on_with, run_shards,
 };
-use storage::{Log, Manifest, Store, StoreConfig};
+use storage::{Log, Store, StoreConfig};
 
 use crate::cluster::link::{ControllerLink, disk, find_cluster};
 use crate::cluster::maintenance;
@@ -30,7 +30,7 @@ use crate::config::{BrokerConfig, Membership, ServingInfo, StartError};
 use crate::controller_client::decide::{ensure_node_key, finalize_features};
 use crate::coordinators::internal_topics;
 use crate::lifecycle::accept::accept_all;
-use crate::lifecycle::directory;
+use crate::lifecycle::directory::{self, LogDirectories};
 use crate::lifecycle::listeners::{self, PreparedListener};
 use crate::lifecycle::periodic::{compact, sweep};
 use crate::lifecycle::{jwks, users};
@@ -79,14 +79,9 @@ struct Shared {
     remote_cache_bytes: Arc<AtomicU64>,
     deferred_bytes: Arc<AtomicU64>,
     budgets: Arc<QuotaBudgets>,
-    device: storage::Device,
     mesh: MeshBuilder<ShardMessage>,
     on_ready: OnReady,
-    directory_id: [u8; 16],
-    /// Whether the directory records no earlier registration.
-    is_new: bool,
-    /// Data found to be lost while resharding the journals.
-    loss: DataLoss,
+    directories: LogDirectories,
     /// Limit on open segment files across all shards.
     open_files: usize,
     /// Set when a shard has failed; that shard no longer sends or receives messages.
@@ -97,7 +92,7 @@ impl Shared {
     fn new(
         mut config: BrokerConfig,
         listeners: Arc<[PreparedListener]>,
-        (manifest, loss): (&Manifest, DataLoss),
+        directories: LogDirectories,
         open_files: usize,
         on_ready: OnReady,
     ) -> Self {
@@ -106,7 +101,7 @@ impl Shared {
             native: config.native,
             admin: config.admin,
             listeners: config.listeners.iter().map(|it| (it.name.clone(), it.address)).collect(),
-            cluster_id: manifest.identity.cluster.clone(),
+            cluster_id: directories.cluster_id.clone(),
             shards: config.shards,
             io: config.io,
         };
@@ -119,12 +114,10 @@ impl Shared {
             remote_cache_bytes: Arc::default(),
             deferred_bytes: Arc::default(),
             budgets: Arc::default(),
-            device: storage::Device::new(config.disk_limits),
+
             mesh: MeshBuilder::new(config.shards, SHARD_QUEUE_CAPACITY),
             on_ready,
-            directory_id: manifest.directory,
-            is_new: manifest.registration == 0,
-            loss,
+            directories,
             open_files,
             failed: AtomicBool::new(false),
             config,
@@ -179,9 +172,9 @@ fn run_inner(mut config: BrokerConfig, on_ready: OnReady) -> Result<(), StartErr
     let taken = block_on_with(&io, |world| async move {
         let listeners = listeners::prepare(&world, &config).await?;
         let taken = directory::acquire(&world, &config, cluster).await;
-        taken.map(|(directory, loss)| (directory, loss, config, listeners))
+        taken.map(|(directories, locks)| (directories, locks, config, listeners))
     });
-    let (directory, loss, config, listeners) = taken.map_err(machine)??;
+    let (directories, _locks, config, listeners) = taken.map_err(machine)??;
     let shards = ShardsConfig {
         shards: config.shards,
         pin: config.shards > 1,
@@ -189,8 +182,7 @@ fn run_inner(mut config: BrokerConfig, on_ready: OnReady) -> Result<(), StartErr
         pool_bytes: pool_bytes / config.storage_shards(),
         ..io
     };
-    let opened_directory = (&directory.manifest, loss);
-    let shared = Arc::new(Shared::new(config, listeners, opened_directory, open_files, on_ready));
+    let shared = Arc::new(Shared::new(config, listeners, directories, open_files, on_ready));
     let outcomes = run_shards(&shards, move |context| run_shard(context, Arc::clone(&shared)));
     first_failure(outcomes.map_err(machine)?)
 }
@@ -245,10 +237,9 @@ async fn serve_all(
         },
     };
     let listeners = listeners::prepare(&world, &config).await?;
-    let (directory, loss) = directory::acquire(&world, &config, cluster).await?;
-    let opened_directory = (&directory.manifest, loss);
+    let (directories, _locks) = directory::acquire(&world, &config, cluster).await?;
     let shared =
-        Arc::new(Shared::new(config, listeners, opened_directory, OPEN_FILES_SIMULATED, on_ready));
+        Arc::new(Shared::new(config, listeners, directories, OPEN_FILES_SIMULATED, on_ready));
     let tasks: Vec<_> = shards
         .into_iter()
         .map(|context| {
@@ -303,13 +294,7 @@ fn fetch_cluster_id(
 async fn shard_main(context: ShardContext, shared: &Shared) -> Result<(), String> {
     let world = context.world.clone();
     let mesh = shared.mesh.clone().join(&world).await;
-    let (store, report) = Store::open(world.clone(), store_config(&context, shared))
-        .await
-        .map_err(|error| error.to_string())?;
-    let mut loss = shared.loss.clone();
-    loss.add(&report, store.logs().iter().map(Log::partition));
-    let with_gaps = loss.with_gaps.iter().filter_map(|id| store.log(*id));
-    with_gaps.filter(|log| log.lost_ranges().is_empty()).for_each(|log| log.mark_incomplete());
+    let (store, loss) = open_store(&context, shared).await?;
     let shard = Shard::new(ShardParts {
         loss,
         id: context.shard,
@@ -378,8 +363,29 @@ async fn shard_main(context: ShardContext, shared: &Shared) -> Result<(), String
     Ok(())
 }
 
+/// Recovers the shard's journal. If one of several directories is unusable, its stores are offline.
+async fn open_store(context: &ShardContext, shared: &Shared) -> Result<(Store, DataLoss), String> {
+    let (all, config) = (&shared.directories.all, store_config(context, shared));
+    let opened = async {
+        let mut loss = all[shared.config.directory_of(context.shard)].state.clone()?;
+        let (store, report) = Store::open(context.world.clone(), config.clone())
+            .await
+            .map_err(|error| error.to_string())?;
+        loss.add(&report, store.logs().iter().map(Log::partition));
+        let with_gaps = loss.with_gaps.iter().filter_map(|id| store.log(*id));
+        with_gaps.filter(|log| log.lost_ranges().is_empty()).for_each(|log| log.mark_incomplete());
+        Ok::<_, String>((store, loss))
+    };
+    match directory::warn_if_slow(&context.world, &config.dir, opened).await {
+        Err(reason) if all.len() > 1 => {
+            Ok((Store::offline(context.world.clone(), config, &reason), DataLoss::default()))
+        }
+        opened => opened,
+    }
+}
+
 /// Waits for a shutdown request or a fatal error. Returns the reason in the latter case.
-async fn wait_for_shutdown(shard: &Shard) -> Option<String> {
+async fn wait_for_shutdown(shard: &Rc<Shard>) -> Option<String> {
     let requested = async {
         shard.world.stopping().await;
         None
@@ -387,6 +393,11 @@ async fn wait_for_shutdown(shard: &Shard) -> Option<String> {
     let failed = async { Some(shard.until_failed().await) };
     let disk_failed = async {
         let reason = shard.store.until_fenced().await;
+        if shard.has_several_directories() {
+            disk::take_offline(shard).await;
+            // Shard 0 stops the broker when no directory is left.
+            return std::future::pending().await;
+        }
         disk::until_replaceable(shard).await;
         Some(format!("the disk failed: {reason}; see docs/user/disks.md"))
     };
@@ -402,13 +413,14 @@ fn store_config(context: &ShardContext, shared: &Shared) -> StoreConfig {
         true => (memory - small * others as u64) / storage_shards as u64,
         false => small,
     };
-    let defaults = StoreConfig::new(&shared.config.dir, context.shard);
+    let (dirs, directory) = (shared.config.log_dirs(), shared.config.directory_of(context.shard));
+    let defaults = StoreConfig::new(&dirs[directory], ShardId(context.shard.0 / dirs.len() as u16));
     let journal_bytes = shared.config.journal_bytes;
     // More than half of the journal ring is unlikely to be waiting for segment writes.
     let unflushed_bytes = (share / 2).min(journal_bytes / 2).max(UNFLUSHED_MIN);
     StoreConfig {
         journal_bytes,
-        journals: storage_shards as u64,
+        journals: shared.config.storage_shards_of(directory) as u64,
         // Unflushed data is already in the cache; the remainder is for journal groups and reads.
         cache_bytes: share - share / 8,
         unflushed_bytes,
@@ -416,7 +428,7 @@ fn store_config(context: &ShardContext, shared: &Shared) -> StoreConfig {
         retention_interval: settings::retention_interval(&shared.config.kafka_settings),
         producers_max: shared.config.limits.producers_max,
         open_files_max: shared.open_files / storage_shards,
-        device: shared.device.clone(),
+        device: shared.directories.all[directory].device.clone(),
         tuning: shared.config.tuning,
         ..defaults
     }
@@ -442,12 +454,15 @@ fn node(shared: &Shared) -> NodeInfo {
         broker_id: shared.config.broker_id,
         endpoints: listeners::endpoints(&shared.config, (serving.kafka, serving.native)),
         rack: shared.config.rack.clone(),
+        had_several_directories: shared.directories.had_several,
+        directories: shared.directories.all.iter().map(|it| it.id).collect(),
     }
 }
 
 /// Runs on shard 0: loads the metadata, makes every shard listen, then reports `ready`.
 async fn start_broker(shard: &Rc<Shard>, shared: &Shared) -> Result<(), String> {
-    let link = ControllerLink::start(shard, &shared.config.membership, shared.directory_id).await;
+    let link =
+        ControllerLink::start(shard, &shared.config.membership, shared.directories.first).await;
     let link = link.map_err(|error| error.to_string())?;
     shard.set_link(Rc::clone(&link));
     finalize_features(shard).await.map_err(|api_error| api_error.to_string())?;
@@ -468,11 +483,16 @@ async fn start_broker(shard: &Rc<Shard>, shared: &Shared) -> Result<(), String> 
     listeners::watch(shard, &shared.listeners);
     jwks::watch(shard, &shared.listeners).await;
     link.watch_disk(shard).await;
+    maintenance::before_serving(shard).await;
     // Being unfenced brings leaderships, so the ports must already be open.
     link.serve(shard).await;
-    maintenance::start(shard, shared.is_new).await;
+    maintenance::start(shard, shared.directories.is_new).await;
     (shared.on_ready)(&ServingInfo { io: shard.world.io(), ..shared.serving.clone() });
-    directory::remove_old_journals(&shard.world, &shard.config);
+    for (dir, _) in
+        shard.config.log_dirs().iter().zip(&shared.directories.all).filter(|it| it.1.state.is_ok())
+    {
+        directory::remove_old_journals(&shard.world, dir);
+    }
     Ok(())
 }
 

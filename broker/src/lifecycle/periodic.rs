@@ -53,7 +53,7 @@ pub(super) async fn sweep(shard: Rc<Shard>) {
             let starts = LogStarts::of(&shard);
             // The store is fenced: it has logged the reason and cannot delete anything more.
             if shard.store.tick(shard.world.wall_ms()).await.is_err() {
-                return;
+                continue;
             }
             starts.log_deletions(&shard);
         }

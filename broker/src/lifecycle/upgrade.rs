@@ -54,7 +54,7 @@ pub fn read_legacy_metadata(config: &BrokerConfig) -> Result<LegacyMetadata, Sta
 
 async fn read(world: &World, config: &BrokerConfig) -> Result<LegacyMetadata, String> {
     let dir = &config.dir;
-    directory::check_file_system(world, config).await?;
+    directory::check_file_system(world, config, dir).await?;
     let manifest = match Manifest::read(world, dir).await {
         Ok(manifest) => manifest,
         Err(OpenError::Manifest("missing")) => return Ok(LegacyMetadata::default()),

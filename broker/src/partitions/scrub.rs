@@ -80,7 +80,7 @@ pub(crate) async fn run(shard: Rc<Shard>, interval: Duration) {
                     }
                 };
                 pause(&shard, round.next_pause(shard.world.now())).await;
-                if shard.is_stopping() {
+                if shard.is_stopping() || shard.is_offline() {
                     return;
                 }
             }

@@ -186,7 +186,9 @@ pub(crate) async fn handle(
                 if shard.has_too_many_deferred(frame.len()) {
                     Box::pin(shard.wait_for_deferred()).await;
                 }
-                shard.wait_for_capacity().await;
+                if shard.delays_producers() {
+                    shard.wait_for_capacity().await;
+                }
             } else if frame.len() > request_bytes_max(api) {
                 return RequestOutcome::reject("the request exceeds the size limit of its API");
             }

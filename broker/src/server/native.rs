@@ -236,7 +236,9 @@ async fn serve(request: &Request<'_>) -> Result<RequestOutcome, NativeError> {
             if request.shard.has_too_many_deferred(request.bytes.len()) {
                 Box::pin(request.shard.wait_for_deferred()).await;
             }
-            request.shard.wait_for_capacity().await;
+            if request.shard.delays_producers() {
+                request.shard.wait_for_capacity().await;
+            }
             return produce::handle(request).await;
         }
         Kind::Fetch => return Ok(respond(fetch::handle(request).await?)),

@@ -192,9 +192,14 @@ fn check_records(
     }
     let mut checks = [None, None];
     for (check, (part, subject)) in checks.iter_mut().zip(rules) {
-        let subject =
-            subjects.get(subject.as_str()).and_then(|it| it.alias.as_ref()).unwrap_or(subject);
-        let versions = subjects.get(subject.as_str()).map(|it| &it.versions);
+        let (subject, found) = match subjects.get(subject.as_str()) {
+            Some(found) => found
+                .alias
+                .as_ref()
+                .map_or((subject, Some(found)), |it| (it, subjects.get(it.as_str()))),
+            None => (subject, None),
+        };
+        let versions = found.map(|it| &it.versions);
         *check = Some(PartCheck { part: *part, subject, versions, last_valid: None, all: None });
     }
     let mut errors = Vec::new();
@@ -215,6 +220,9 @@ fn check_records(
         if errors.len() == RECORD_ERRORS_MAX {
             break;
         }
+    }
+    if errors.is_empty() {
+        return Ok(None);
     }
     // A record without an id decides the batch. Report only such records then, because the ids of
     // the others have not been checked against a refreshed copy.

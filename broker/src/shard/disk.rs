@@ -1,9 +1,11 @@
-//! The state of the broker's disk: how it follows from observations, and how it is reported.
+//! The state of a log directory's disk: how it follows from observations, and how it is reported.
 //!
 //! `broker/src/cluster/link/disk.rs` makes the observations and acts on the state.
 
+use std::rc::Rc;
 use std::time::Duration;
 
+use metadata::Image;
 use metadata::record::DiskState;
 use protocol::TopicPartition;
 use runtime::{DiskSpace, Nanos, ShardId};
@@ -25,7 +27,7 @@ const REJOIN_DELAY_MIN: Duration = Duration::from_secs(2);
 const REJOIN_DELAY_MAX: Duration = Duration::from_secs(32);
 const RELAPSE_WITHIN: Duration = Duration::from_secs(60);
 
-/// The state of the disk that all shards share. Shard 0 updates every shard's copy.
+/// The state of a shard's disk. Shard 0 updates every shard's copy.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct DiskStatus {
     pub(crate) state: DiskState,
@@ -115,6 +117,70 @@ impl DiskClassifier {
     }
 }
 
+impl Shard {
+    pub(crate) fn has_several_directories(&self) -> bool {
+        self.node.directories.len() > 1
+    }
+
+    /// Whether this shard's directory has failed, and the broker continues with its others.
+    pub(crate) fn is_offline(&self) -> bool {
+        self.has_several_directories() && self.store.fenced().is_some()
+    }
+
+    /// The position of the directory to which `image` assigns a replica, if that is configured.
+    pub(crate) fn assigned_directory(&self, image: &Image, id: TopicPartition) -> Option<usize> {
+        let Some(assigned) = image.directory_of(self.node.broker_id, id) else { return Some(0) };
+        self.node.directories.iter().position(|it| *it == assigned)
+    }
+
+    /// Whether a produce request must wait for this shard's store before it is routed. One bad disk
+    /// must not delay the records for the others.
+    pub(crate) fn delays_producers(&self) -> bool {
+        !self.store.has_capacity()
+            && (!self.has_several_directories() || self.disk.get().state.is_writable())
+    }
+}
+
+/// The status of each log directory, with the description of its problem.
+pub(crate) async fn statuses(shard: &Rc<Shard>) -> Vec<(DiskStatus, Option<String>)> {
+    let mut all = Vec::new();
+    for id in ShardId::all(shard.node.directories.len()) {
+        let status = shard.on(id, |first: Rc<Shard>| async move {
+            let (status, dir) = (first.disk.get(), first.store.dir().display());
+            match first.store.fenced() {
+                _ if !first.has_several_directories() => (status, status.reason()),
+                Some(fence) => (
+                    DiskStatus { state: DiskState::Failed, ..DiskStatus::default() },
+                    Some(format!("{dir} is offline: {}", fence.error)),
+                ),
+                None => (status, status.reason().map(|it| format!("{dir}: {it}"))),
+            }
+        });
+        all.push(status.await.unwrap_or_default());
+    }
+    all
+}
+
+/// The directories that the metadata lists for this broker, but its configuration does not.
+pub(crate) fn unconfigured<'a>(
+    shard: &'a Shard,
+    image: &'a Image,
+) -> impl Iterator<Item = &'a metadata::directories::LogDirectory> {
+    image
+        .directories(shard.node.broker_id)
+        .iter()
+        .filter(|it| !shard.node.directories.contains(&it.id))
+}
+
+/// The space of the directories that are online.
+pub(crate) fn total_space(statuses: &[(DiskStatus, Option<String>)]) -> DiskSpace {
+    let spaces = statuses.iter().map(|it| it.0.space);
+    DiskSpace {
+        free_bytes: spaces.clone().map(|it| it.free_bytes).sum(),
+        total_bytes: spaces.map(|it| it.total_bytes).sum(),
+    }
+}
+
 /// Explains to a producer why this broker's store has no capacity, if its disk is the cause.
 pub(crate) fn capacity_message(shard: &Shard) -> Option<String> {
     let state = if shard.store.is_disk_full() { DiskState::Full } else { shard.disk.get().state };
@@ -126,16 +192,18 @@ pub(crate) fn capacity_message(shard: &Shard) -> Option<String> {
 pub(crate) fn too_few_replicas_message(shard: &ShardCore, id: TopicPartition) -> Option<String> {
     let image = shard.view.image();
     let replicas = image.partition(id.topic, id.index)?.replicas.iter();
-    let (broker, state) =
-        replicas.map(|it| (it, image.disk_state(*it))).find(|(_, state)| !state.is_writable())?;
+    let (broker, state) = replicas
+        .map(|it| (it, image.replica_disk_state(*it, id)))
+        .find(|(_, state)| !state.is_writable())?;
     Some(format!("too few replicas are in sync: the disk of broker {broker} is {state}"))
 }
 
-/// Adds the broker's disk metrics to a scrape.
+/// Adds the disk metrics to a scrape. Several directories are distinguished by the label `dir`.
 pub(crate) fn collect(shard: &Shard, page: &mut openmetrics::Page) {
-    if shard.id != ShardId(0) {
+    let Some(dir) = shard.config.log_dirs().get(shard.id.index()).map(|it| it.display()) else {
         return;
-    }
+    };
+    let labels = &[("dir", &dir as _)][..usize::from(shard.has_several_directories())];
     let DiskStatus { state, space, .. } = shard.disk.get();
     let flag = |is_set: bool| f64::from(u8::from(is_set));
     let gauges = [
@@ -146,7 +214,7 @@ pub(crate) fn collect(shard: &Shard, page: &mut openmetrics::Page) {
         ("corelog_disk_stalled", "1 if the disk is stalled.", flag(state == DiskState::Stalled)),
     ];
     for (name, help, value) in gauges {
-        page.gauge(name, help, &[], value);
+        page.gauge(name, help, labels, value);
     }
 }
 

@@ -122,6 +122,10 @@ counters! {
         "Times a transaction could not begin because too many were open.";
     MarkerFileErrors "corelog_deferred_marker_file_errors_total"
         "Failures to read or write the broker's copy of the transaction markers of deleted topics.";
+    ShardMoves "corelog_shard_moves_total" "Replicas that moved to another shard of the same directory.";
+    DirectoryMoves "corelog_directory_moves_total" "Replicas that moved to another log directory.";
+    LocalMoveErrors "corelog_local_move_errors_total"
+        "Moves between shards or log directories that failed.";
     StaleEndTxn "corelog_transactions_stale_end_total"
         "Connections closed because EndTxn arrived on an older connection than its transaction used.";
     ReusedSequences "corelog_transactions_reused_sequences_total"

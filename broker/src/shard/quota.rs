@@ -150,6 +150,7 @@ fn throttled_reply(command: &Command, wait: Duration) -> Option<Reply> {
         | Command::DescribeBalancer(_)
         | Command::Balancer(_)
         | Command::RecoverReplicas(..)
+        | Command::Directory(..)
         | Command::RecoverBroker(_)
         | Command::SetBrokerState { .. }
         | Command::ReportDiskState { .. }

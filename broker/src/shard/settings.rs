@@ -93,7 +93,10 @@ pub(crate) fn complete(config: &mut BrokerConfig, serving: &ServingInfo) {
         ("process.roles", "broker,controller".to_owned()),
         ("listeners", listeners),
         ("advertised.listeners", advertised),
-        ("log.dirs", config.dir.display().to_string()),
+        (
+            "log.dirs",
+            Vec::from_iter(config.log_dirs().iter().map(|it| it.to_string_lossy())).join(","),
+        ),
         ("socket.request.max.bytes", limits.request_max_bytes.to_string()),
         ("fetch.max.bytes", limits.fetch_max_bytes.to_string()),
         (MAX_CONNECTIONS, limits.connections_max.to_string()),

@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use metadata::acl::Acls;
 use metadata::config::topic_key;
+use metadata::directories::DirectoryId;
 use metadata::image::{ApplyError, Partition};
 use metadata::record::{BrokerState, Endpoint};
 use metadata::{Changes, Image, Record, Topic};
-use protocol::{BrokerId, ErrorCode, Offset, TopicPartition};
-use runtime::sync::Notify;
+use protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset, TopicPartition};
+use runtime::sync::{Notify, Semaphore};
 use runtime::{Map, Nanos, ShardId, World};
 
 use crate::shard::schema_ids::SchemaIds;
@@ -31,6 +32,10 @@ pub(crate) struct NodeInfo {
     pub(crate) endpoints: Vec<Endpoint>,
     /// The rack, if one was given.
     pub(crate) rack: Option<String>,
+    /// The id of each log directory, in the order of the configuration.
+    pub(crate) directories: Vec<DirectoryId>,
+    /// Whether it has had more than one directory, now or earlier.
+    pub(crate) had_several_directories: bool,
 }
 
 /// A metadata update that can be sent to other shards.
@@ -73,8 +78,43 @@ pub(crate) struct View {
     /// The static settings that DescribeConfigs reports: this broker's, combined with those that
     /// only the controller reads. `None` until the controller has responded.
     pub(crate) described_settings: RefCell<Option<metadata::image::ConfigMap>>,
+    pub(crate) moves: MoveState,
     /// The topics with schema validation, and the schema ids that they accept.
     pub(crate) schema_ids: SchemaIds,
+}
+
+/// The moves between shards or directories that are in progress (`broker/src/cluster/moves.rs`).
+pub(crate) struct MoveState {
+    /// The replica that changes its owner, and the last leader epoch in which the old owner runs
+    /// it.
+    pub(crate) handover: Cell<Option<(TopicPartition, LeaderEpoch)>>,
+    /// On shard 0: the replicas that are moving, each with the position of the target directory and
+    /// the bytes copied.
+    pub(crate) active: RefCell<BTreeMap<TopicPartition, (usize, u64)>>,
+    /// On shard 0: why the last move to each directory has failed.
+    pub(crate) errors: RefCell<BTreeMap<usize, String>>,
+    /// On shard 0: held while `handover` is set.
+    pub(crate) handover_lock: Semaphore,
+    /// On shard 0: held while metadata is applied or an owner changes.
+    pub(crate) lock: Semaphore,
+}
+
+impl Default for MoveState {
+    fn default() -> Self {
+        Self {
+            handover: Cell::default(),
+            active: RefCell::default(),
+            errors: RefCell::default(),
+            handover_lock: Semaphore::new(1),
+            lock: Semaphore::new(1),
+        }
+    }
+}
+
+impl MoveState {
+    pub(crate) fn is_handing_over(&self, id: TopicPartition) -> bool {
+        self.handover.get().is_some_and(|it| it.0 == id)
+    }
 }
 
 impl Shard {

@@ -53,7 +53,8 @@ impl Tiers {
         let replicas = image.partition(id.topic, id.index).into_iter().flat_map(|it| &it.replicas);
         let running = replicas
             .filter(|it| image.broker(**it).is_some_and(|it| it.state != BrokerState::Fenced));
-        let disks = running.map(|it| image.disk_state(*it)).filter(|it| it.needs_space());
+        let disks =
+            running.map(|it| image.replica_disk_state(*it, id)).filter(|it| it.needs_space());
         Some(Self {
             oldest: oldest.filter(|it| it.is_current(&remote)),
             remote,

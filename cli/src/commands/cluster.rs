@@ -22,6 +22,7 @@ mod describe;
 mod formats;
 mod health;
 mod init;
+mod log_dirs;
 mod quorum;
 mod reassign;
 mod recover;
@@ -44,6 +45,9 @@ Examples:
     Balancer(balancer::BalancerCommand),
     /// Keep the balancer from rebuilding a broker's replicas while it is down for a planned time.
     Maintenance(balancer::MaintenanceArgs),
+    /// Show the brokers' log directories, or move replicas between them.
+    #[command(subcommand)]
+    LogDirs(log_dirs::LogDirsCommand),
     /// Remove a broker for good: cordon it, move its replicas away and unregister it.
     Decommission(decommission::DecommissionArgs),
     /// Show which replicas would move to balance the brokers, and how many bytes would be copied.
@@ -229,6 +233,7 @@ impl ClusterCommand {
             | Self::Rotate(_)
             | Self::Recover(_) => None,
             Self::Balancer(command) => Some(&command.common().cluster),
+            Self::LogDirs(command) => Some(&command.common().cluster),
             Self::Maintenance(args) => Some(&args.common.cluster),
             Self::Backup(args) => Some(&args.cluster),
             Self::RotateKey(args) => Some(&args.cluster),
@@ -270,6 +275,9 @@ pub(crate) fn run(command: ClusterCommand, out: &mut dyn Write) -> Result<(), Cl
         ClusterCommand::Describe(args) => describe::run(&cluster, args.json, out).await,
         ClusterCommand::Balancer(command) => {
             balancer::run(&Admin::new(&cluster), &command, out).await
+        }
+        ClusterCommand::LogDirs(command) => {
+            log_dirs::run(&Admin::new(&cluster), &command, out).await
         }
         ClusterCommand::Maintenance(args) => {
             balancer::maintain(&Admin::new(&cluster), &args, out).await

@@ -4,6 +4,7 @@ use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use broker::config::REPLACEMENT_FILE;
 use clap::{Args, Subcommand};
 
 use crate::support::error::CliError;
@@ -39,6 +40,17 @@ Examples:
   corelog log dump ./corelog-data/shards/0/superblock
   corelog log dump ./corelog-data/topics/<id>/0/00000000000000000000.log --records")]
     Dump(DumpArgs),
+    /// Declare that an empty directory replaces a lost one of the broker's log-dirs.
+    #[command(after_help = "\
+Without this, a broker takes an empty directory for an unmounted disk and keeps its replicas offline.
+At its next start, the broker gives up the records on the old disk and copies them from other brokers.
+
+Examples:
+  corelog log replace-dir /mnt/disk2")]
+    ReplaceDir {
+        /// The directory, with the new disk mounted.
+        dir: PathBuf,
+    },
 }
 
 /// Arguments of `corelog log verify`.
@@ -81,6 +93,16 @@ pub(crate) fn run(command: &LogCommand) -> Result<ExitCode, CliError> {
                 ExitCode::from(CANNOT_CHECK)
             }
         },
+        LogCommand::ReplaceDir { dir } => {
+            declare_replacement(dir)?;
+            writeln!(
+                out,
+                "{} replaces the lost directory when the broker next starts; check with findmnt -T that it is on the new disk",
+                dir.display()
+            )
+            .map_err(CliError::Stdout)?;
+            ExitCode::SUCCESS
+        }
         LogCommand::Dump(args) => {
             let detail = if args.records { Detail::Records } else { Detail::Batches };
             dump(&args.path, detail, &mut out).map_err(|error| match error.kind() {
@@ -92,6 +114,23 @@ pub(crate) fn run(command: &LogCommand) -> Result<ExitCode, CliError> {
     };
     out.flush().map_err(CliError::Stdout)?;
     Ok(code)
+}
+
+fn declare_replacement(dir: &Path) -> Result<(), CliError> {
+    let failed = |error| CliError::File { path: dir.to_owned(), error };
+    for entry in std::fs::read_dir(dir).map_err(failed)? {
+        let name = entry.map_err(failed)?.file_name();
+        if ["lost+found", "coordinator", REPLACEMENT_FILE].iter().all(|it| name != *it) {
+            return Err(CliError::Unfinished(format!(
+                "{} is not empty: it contains {}",
+                dir.display(),
+                name.display()
+            )));
+        }
+    }
+    std::fs::write(dir.join(REPLACEMENT_FILE), [])
+        .and_then(|()| std::fs::File::open(dir)?.sync_all())
+        .map_err(failed)
 }
 
 fn check(target: &Path) -> Result<Report, String> {

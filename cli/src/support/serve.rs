@@ -44,6 +44,9 @@ pub(crate) struct ServeArgs {
     /// Data directory; created if it does not exist [default: ./corelog-data].
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,
+    /// Directories for partitions, one on each disk [default: the data directory].
+    #[arg(long, value_name = "DIR,...", value_delimiter = ',')]
+    log_dirs: Vec<PathBuf>,
     /// Listen address for Kafka clients [default: 127.0.0.1:9092].
     #[arg(long, value_name = "HOST:PORT")]
     kafka: Option<String>,
@@ -285,6 +288,7 @@ pub(crate) fn merge(
     mut membership: Membership,
 ) -> Result<BrokerConfig, CliError> {
     let (kafka_settings, scrub_interval) = (file.settings(), file.scrub_interval());
+    let disk_limits = disk_limits(args, &file)?;
     let authorization = file.authorization().map_err(usage)?;
     let recorder = file.recorder().map_err(usage)?;
     let address = |flag: &Option<String>, file: Option<String>, default: &str| {
@@ -297,7 +301,12 @@ pub(crate) fn merge(
         (None, None) => Ok(default),
     };
     let allowance = ResourceLimits::of_this_process();
-    let shards = args.shards.or(file.shards).unwrap_or_else(|| resources::shards(&allowance));
+    let log_dirs = if args.log_dirs.is_empty() { &file.log_dirs } else { &args.log_dirs };
+    // A trailing slash must not make a known directory look new.
+    let log_dirs = Vec::from_iter(log_dirs.iter().map(|it| PathBuf::from_iter(it.components())));
+    let disks = log_dirs.len().max(1);
+    let shards =
+        args.shards.or(file.shards).unwrap_or_else(|| resources::shards(&allowance).max(disks));
     if shards == 0 {
         return Err(CliError::Usage("--shards must be at least 1".to_owned()));
     }
@@ -321,25 +330,14 @@ pub(crate) fn merge(
     if let Some(advice) = resources::memory_advice(memory_bytes, &allowance) {
         tracing::warn!("{advice}");
     }
-    let bandwidth = file.disk_bandwidth.as_deref().map(parse_size).transpose().map_err(usage)?;
-    let disk_limits = broker::config::DeviceLimits {
-        iops: args.disk_iops.or(file.disk_iops).map(u64::from),
-        bytes_per_second: args.disk_bandwidth.map(|it| it.0).or(bandwidth),
-    };
-    if disk_limits.iops.is_some_and(|it| it < 50)
-        || disk_limits.bytes_per_second.is_some_and(|it| it < 1 << 20)
-    {
-        let message =
-            "disk-iops must be at least 50, and disk-bandwidth at least 1MiB (per second)";
-        return Err(CliError::Usage(message.to_owned()));
-    }
     let storage_shards = args.storage_shards.or(file.storage_shards);
-    if storage_shards.is_some_and(|it| it == 0 || it > shards) {
+    if storage_shards.is_some_and(|it| it < disks || it > shards) {
         return Err(CliError::Usage(format!(
-            "--storage-shards must be from 1 to the number of shards, {shards}"
+            "--storage-shards must be from {disks} to the number of shards, {shards}"
         )));
     }
-    let storage_shards = storage_shards.or_else(|| broker::config::storage_shards_for(disk_limits));
+    let storage_shards =
+        storage_shards.or_else(|| Some(disks * broker::config::storage_shards_for(disk_limits)?));
     let interval_ms = args.journal_interval_ms.or(file.journal_interval_ms).unwrap_or(0);
     let dir = args.dir.clone().or(file.dir).unwrap_or_else(|| PathBuf::from("./corelog-data"));
     let url = args.object_storage.as_ref().or(file.object_storage.as_ref());
@@ -350,6 +348,7 @@ pub(crate) fn merge(
         broker_id,
         membership,
         dir,
+        log_dirs,
         object_storage,
         kafka: address(&args.kafka, file.kafka, "127.0.0.1:9092")?,
         native: address(&args.native, file.native, "127.0.0.1:9192")?,
@@ -385,6 +384,23 @@ pub(crate) fn merge(
             ..Tuning::default()
         },
     })
+}
+
+fn disk_limits(
+    args: &ServeArgs,
+    file: &FileConfig,
+) -> Result<broker::config::DeviceLimits, CliError> {
+    let bandwidth = file.disk_bandwidth.as_deref().map(parse_size).transpose().map_err(usage)?;
+    let (iops, bytes_per_second) = (
+        args.disk_iops.or(file.disk_iops).map(u64::from),
+        args.disk_bandwidth.map(|it| it.0).or(bandwidth),
+    );
+    if iops.is_some_and(|it| it < 50) || bytes_per_second.is_some_and(|it| it < 1 << 20) {
+        let message =
+            "disk-iops must be at least 50, and disk-bandwidth at least 1MiB (per second)";
+        return Err(CliError::Usage(message.to_owned()));
+    }
+    Ok(broker::config::DeviceLimits { iops, bytes_per_second })
 }
 
 /// Parses the `io` key of a configuration file.

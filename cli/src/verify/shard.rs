@@ -85,16 +85,21 @@ fn slots(
 
 /// Reports partitions that are live in the journals of two shards.
 pub(super) fn find_duplicates(partitions: &[Replica], report: &mut Report) {
-    let mut seen: BTreeMap<([u8; 16], i32), u32> = BTreeMap::new();
+    let mut seen: BTreeMap<([u8; 16], i32), &Replica> = BTreeMap::new();
     for replica in partitions.iter().filter(|replica| replica.recorded.state == 1) {
         let key = (replica.recorded.topic, replica.recorded.index);
-        if let Some(other) = seen.insert(key, replica.shard) {
+        if let Some(other) = seen.insert(key, replica) {
             let what = format!(
-                "{} is in the journals of shards {other} and {}",
+                "{} is in the journals of shards {} and {}",
                 replica.name(),
+                other.shard,
                 replica.shard
             );
-            report.add_finding(Path::new("shards"), None, what);
+            if other.recorded.log_end == replica.recorded.log_end {
+                report.note(format!("{what} after an interrupted move; the next start keeps one"));
+            } else {
+                report.add_finding(Path::new("shards"), None, what);
+            }
         }
     }
 }

@@ -68,6 +68,7 @@ fn broker_config() -> BrokerConfig {
         rack: None,
         shards: 1,
         storage_shards: None,
+        log_dirs: Vec::new(),
         io: None,
         memory_bytes: 64 << 20,
         journal_bytes: 64 << 20,

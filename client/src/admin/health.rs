@@ -267,7 +267,8 @@ impl ClusterHealth {
         let silent = self.unreachable_brokers.iter().filter(|other| **other != id);
         blockers.extend(silent.map(|other| format!("broker {other} does not respond")));
         // A replica on such a disk can still be in the ISR, but cannot take over.
-        let failing = self.disks.iter().filter(|(other, it)| **other != id && !it.is_writable);
+        let failing =
+            self.disks.iter().filter(|(other, it)| **other != id && it.hinders_in_sync_replicas());
         blockers.extend(
             failing.map(|(other, _)| format!("the disk of broker {other} accepts no writes")),
         );
@@ -481,6 +482,7 @@ impl ClusterHealth {
             let severity = if disk.is_writable { Severity::Warning } else { Severity::Critical };
             let remedy = match disk.state.as_str() {
                 "low" | "full" => "shorten a topic's retention, delete topics, or grow the volume",
+                "healthy" | "failed" if !disk.directories.is_empty() => "see docs/user/log-dirs.md",
                 "failed" => {
                     "check the device, and read docs/user/disks.md before you restart the node or \
                      unmount the disk"
@@ -515,7 +517,8 @@ impl ClusterHealth {
             reassigning,
             ..
         } = self.partitions.clone();
-        let catch_up = if self.brokers.iter().all(|it| it.is_up) {
+        let are_all_up = self.brokers.iter().all(|it| it.is_up);
+        let catch_up = if are_all_up {
             "wait until the replicas have caught up; if they do not, read their brokers' logs"
         } else {
             "bring back the brokers that are down or fenced, and wait until they have caught up"
@@ -527,8 +530,13 @@ impl ClusterHealth {
             }
         };
         let verb = ("has no leader", "have no leader");
-        let remedy = "bring back their brokers; 'corelog cluster elect --unclean' elects another \
-                      replica if there is one, and loses the records that it lacks";
+        let remedy = if are_all_up {
+            "check their brokers' disks and logs; 'corelog cluster elect --unclean' elects a \
+             replica that is not known to be complete, and loses the records that it lacks"
+        } else {
+            "bring back their brokers; 'corelog cluster elect --unclean' elects another replica if \
+             there is one, and loses the records that it lacks"
+        };
         check(&offline, Severity::Critical, "offline_partitions", verb, remedy);
         let verb = (
             "is below min.insync.replicas and rejects acks=all",

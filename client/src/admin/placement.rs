@@ -87,7 +87,7 @@ impl Admin {
         &self,
     ) -> Result<BTreeMap<NamedPartition, BTreeMap<i32, u64>>, ClientError> {
         let of_broker = async |id: i32| {
-            let request = async { self.cluster.peer(id).await?.kafka()?.log_bytes().await };
+            let request = self.describe_log_dirs(id);
             (id, self.cluster.world().timeout(LOG_DIRS_TIMEOUT, request).await)
         };
         let brokers = self.describe_cluster().await?.brokers;
@@ -98,8 +98,8 @@ impl Admin {
                 tracing::info!(broker, "broker did not report its log sizes; skipping it");
                 continue;
             };
-            for (partition, bytes) in logs {
-                sizes.entry(partition).or_default().insert(broker, bytes);
+            for it in logs.into_iter().flat_map(|it| it.replicas).filter(|it| !it.is_future) {
+                sizes.entry((it.topic, it.partition)).or_default().insert(broker, it.bytes);
             }
         }
         Ok(sizes)

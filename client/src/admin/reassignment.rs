@@ -208,6 +208,7 @@ fn plan(
             _ => State::Active,
         };
         balancer::Broker {
+            replica_bytes_max: None,
             id: it.id,
             rack: it.rack.clone(),
             state,

@@ -7,6 +7,7 @@ use balancer::{Cluster, Goal, Mobility, State};
 use inspect::balancer::BrokerLoad;
 use metadata::balancer::{BalancerMove, LoadReport, ReplicaLoad};
 use metadata::config::topic_key;
+use metadata::directories::DirectoryRecord;
 use metadata::record::{BrokerState, DiskState};
 use metadata::{Image, Partition, Record};
 use protocol::{BrokerId, TopicPartition};
@@ -56,6 +57,8 @@ pub(super) fn is_down(image: &Image, id: BrokerId) -> bool {
 pub(super) struct BrokerHistory {
     /// When it last went from up to down.
     failed_at: Option<Nanos>,
+    /// When one of its directories last went offline.
+    pub(super) directory_failed_at: Option<Nanos>,
     /// When it last came back.
     restarted_at: Option<Nanos>,
     reported_at: Option<Nanos>,
@@ -144,6 +147,17 @@ impl Balancing {
                     if !is_down(before, *broker) =>
                 {
                     self.brokers.entry(*broker).or_default().failed_at = Some(now);
+                }
+                Record::Directory(DirectoryRecord::Listed(broker, all)) => {
+                    let was_offline = |id| {
+                        before
+                            .directories(*broker)
+                            .iter()
+                            .any(|it| it.id == id && it.state == DiskState::Failed)
+                    };
+                    if all.iter().any(|it| it.state == DiskState::Failed && !was_offline(it.id)) {
+                        self.brokers.entry(*broker).or_default().directory_failed_at = Some(now);
+                    }
                 }
                 Record::BrokerRemoved { broker } => _ = self.brokers.remove(broker),
                 Record::Partition(new) if before.formats() >= protocol::formats::BALANCER => {
@@ -276,7 +290,9 @@ impl Balancing {
                 if elapsed(history.failed_at) > timeout {
                     return Some(format!("broker {broker} is down"));
                 }
-            } else if image.disk_state(broker).needs_space() {
+            } else if image.is_offline(broker, id) {
+                return Some(format!("its directory on broker {broker} is offline"));
+            } else if image.replica_disk_state(broker, id).needs_space() {
                 return Some(format!("the disk of broker {broker} is over 90 % full"));
             } else if image.is_cordoned(broker) {
                 return Some(format!("broker {broker} is cordoned"));
@@ -289,7 +305,7 @@ impl Balancing {
         let mut removing = partition.replicas.iter().filter(|it| !partition.target.contains(it));
         let is_needless = details.goal == Goal::Rebuild.name()
             && is_early == Some(true)
-            && removing.all(|it| !is_down(image, *it));
+            && removing.all(|it| !is_down(image, *it) && !image.is_offline(*it, id));
         is_needless.then(|| "the lost broker has returned".to_owned())
     }
 
@@ -304,7 +320,15 @@ impl Balancing {
             _ if is_down(&view.image, id) => State::Down,
             _ => State::Unavailable,
         };
+        let usable = view
+            .image
+            .directories(id)
+            .iter()
+            .filter(|it| it.total_bytes > 0 && !view.image.is_directory_cordoned(id, &it.path));
         balancer::Broker {
+            replica_bytes_max: usable
+                .map(|it| it.free_bytes.saturating_sub(it.total_bytes / 100 * 15))
+                .max(),
             id: id.get(),
             rack: broker.rack.clone(),
             state,
@@ -342,8 +366,16 @@ impl Balancing {
             Mobility::Free
         };
         let removing = ids(it.replicas.iter().filter(|id| !replicas.contains(id)));
+        let is_offline = |broker: &&BrokerId| view.image.is_offline(**broker, id);
+        let is_overdue = |broker: &&BrokerId| {
+            let since = self.brokers.get(broker).and_then(|it| it.directory_failed_at);
+            view.now.since(since.unwrap_or(view.since)) > view.config.rebuild_delay
+                && view.maintenance(**broker).is_none()
+        };
         balancer::Partition {
             topic,
+            offline: ids(it.replicas.iter().filter(is_offline)),
+            lost: ids(replicas.iter().filter(is_offline).filter(is_overdue)),
             goal: state
                 .move_of(id)
                 .and_then(|it| Goal::ALL.into_iter().find(|goal| goal.name() == it.goal)),

@@ -117,6 +117,26 @@ impl Balancing {
             _ if view.image.brokers().nth(1).is_none() => {
                 Some("not measured, because it is the only broker".to_owned())
             }
+            Condition::Active | Condition::Restarted(_) if view.image.has_offline_directory(id) => {
+                let since = self
+                    .brokers
+                    .get(&id)
+                    .and_then(|it| it.directory_failed_at)
+                    .unwrap_or(view.since);
+                Some(
+                    match view
+                        .config
+                        .rebuild_delay
+                        .checked_sub(view.now.since(since))
+                        .filter(|_| acts)
+                    {
+                        Some(left) => {
+                            format!("a directory is offline; counts as lost in {}", rounded(left))
+                        }
+                        None => "a directory is offline".to_owned(),
+                    },
+                )
+            }
             Condition::Active => None,
             Condition::Restarted(left) => {
                 Some(format!("restarted; only repairs for another {}", rounded(left)))

@@ -25,6 +25,7 @@ impl Controller {
     pub(crate) fn balance(
         &self,
         actions: &mut Vec<BalancerAction>,
+        local_rebuilds: &[(TopicPartition, BrokerId, u64)],
         planned: &Image,
         image: &Image,
     ) -> Vec<Record> {
@@ -43,6 +44,10 @@ impl Controller {
                     == (before.is_pinned(id), before.move_of(id))
                 && draft.take(action).is_ok()
         });
+        for (id, broker, bytes) in local_rebuilds.iter().filter(|_| is_current) {
+            draft.replica_bytes = *bytes;
+            draft.rebuild_in_place(*broker, *id);
+        }
         draft.records
     }
 }
@@ -50,6 +55,7 @@ impl Controller {
 impl Draft<'_> {
     fn take(&mut self, action: &BalancerAction) -> Result<(), CommandError> {
         let partition = action.partition;
+        self.replica_bytes = action.details.bytes;
         self.reassign_one(Reassignment { partition, target: action.target.clone() })?;
         if self
             .image
@@ -100,7 +106,10 @@ impl Draft<'_> {
                 self.add_record(Record::Balancer(BalancerRecord::Maintenance(broker, until_ms)));
             }
             BalancerCommand::Unpin(partitions) => {
-                partitions.into_iter().for_each(|it| self.set_pinned(it, false));
+                for id in partitions {
+                    self.set_pinned(id, false);
+                    self.unpin_directories(id);
+                }
             }
         }
         Ok(())

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use metadata::balancer::BalancerRecord;
 use metadata::config::broker_key;
 use metadata::control::{Lost, Registration};
+use metadata::directories::DirectoryRecord;
 use metadata::record::{BrokerRecord, BrokerState, Record, Resource};
+use metadata::recovery::generation;
 use protocol::mutation::{self, Bug};
 use protocol::{BrokerId, ErrorCode, LeaderEpoch, TopicPartition, formats};
 
@@ -41,7 +43,12 @@ impl Draft<'_> {
         let known = self.image.broker(broker).filter(|it| it.directory == record.directory);
         let lost = if known.is_some() { lost } else { Lost::Everything };
         record.served = known.map_or(0, |it| it.served);
-        let is_older_copy = record.epoch < record.served;
+        // Each of several directories is checked when the broker reports them.
+        let has_directories = !self.image.directories(broker).is_empty();
+        let is_older_copy = record.epoch < record.served && !has_directories;
+        let is_replaced = known.is_none();
+        let is_survivor =
+            record.epoch > 0 && generation(record.epoch) < generation(self.image.version().get());
         let epoch = self.image.version().plus(1).get();
         // A sole broker keeps its leaderships, because no other broker can lead. Its directory and
         // the metadata may both have been restored from a backup, which nothing here can detect.
@@ -49,6 +56,12 @@ impl Draft<'_> {
         let state = if is_alone { BrokerState::Serving } else { BrokerState::Fenced };
         (record.epoch, record.state) = (epoch, state);
         self.add_record(Record::BrokerRegistered(record));
+        if is_replaced && has_directories {
+            self.add_record(Record::Directory(DirectoryRecord::Listed(broker, Vec::new())));
+        }
+        if is_survivor && self.image.balancer().awaits_survivor {
+            self.add_record(Record::Balancer(BalancerRecord::AwaitsSurvivor(false)));
+        }
         if is_alone {
             self.skip_producer_ids(broker);
             self.raise_deleted_epochs(broker, clock_epoch(now_ms));
@@ -148,9 +161,7 @@ impl Draft<'_> {
                 self.add_record(Record::Balancer(BalancerRecord::Lost(broker, false)));
             }
             self.add_record(Record::BrokerRegistered(record));
-            for policy in self.policies_where(|partition| partition.replicas.contains(&broker)) {
-                self.update_partition(policy, |_| {});
-            }
+            self.update_replicas_of(broker);
         }
     }
 
@@ -166,12 +177,13 @@ impl Draft<'_> {
         if self.image.broker(broker).is_none_or(|known| known.epoch != epoch) {
             return;
         }
-        let others = |partition: &super::Partition| {
-            partition.in_sync.iter().any(|it| *it != broker && self.is_active(*it))
+        let has_others = |id: &&TopicPartition| {
+            let mut in_sync =
+                self.image.partition(id.topic, id.index).into_iter().flat_map(|it| &it.in_sync);
+            in_sync.any(|it| *it != broker && self.replica_state(*it, **id) == BrokerState::Serving)
         };
-        let logs: BTreeSet<&TopicPartition> = logs.iter().collect();
-        let policies = self
-            .policies_where(|partition| partition.replicas.contains(&broker) && others(partition));
+        let logs: BTreeSet<&TopicPartition> = logs.iter().filter(has_others).collect();
+        let policies = self.policies_where(|partition| partition.replicas.contains(&broker));
         for policy in policies.into_iter().filter(|policy| logs.contains(&policy.id)) {
             self.update_partition(policy, |partition| {
                 partition.in_sync.retain(|it| *it != broker);

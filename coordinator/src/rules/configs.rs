@@ -55,6 +55,9 @@ impl Draft<'_> {
         }
         self.check_outcome(&resource, &before, &after)?;
         self.check_min_isr_change(&resource, &before, &after)?;
+        if let Resource::Broker(broker) = resource {
+            self.check_cordons(broker, &before, &after)?;
+        }
         self.alter_tiering(&resource, &before, &after)?;
         for (key, value) in &mut after {
             *value = canonical(key_of(&resource, key), value);

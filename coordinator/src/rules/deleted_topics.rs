@@ -37,8 +37,15 @@ pub fn topics_to_purge(image: &Image, now_ms: i64) -> Vec<TopicId> {
 /// Whether a running broker whose disk state matches `wanted` has a replica of the topic.
 fn has_replica_on(image: &Image, topic: &Topic, wanted: impl Fn(DiskState) -> bool) -> bool {
     let running = image.brokers().filter(|it| it.state != BrokerState::Fenced);
-    let mut brokers = running.filter(|it| wanted(image.disk_state(it.broker)));
-    brokers.any(|broker| topic.partitions.iter().any(|it| it.replicas.contains(&broker.broker)))
+    let has_disk = |id: &BrokerId| {
+        wanted(image.disk_state(*id)) || image.directories(*id).iter().any(|it| wanted(it.state))
+    };
+    running.map(|it| it.broker).filter(has_disk).any(|broker| {
+        let mut held = topic.indexed().filter(|(_, it)| it.replicas.contains(&broker));
+        held.any(|(index, _)| {
+            wanted(image.replica_disk_state(broker, TopicPartition { topic: topic.id, index }))
+        })
+    })
 }
 
 impl Draft<'_> {
@@ -261,7 +268,7 @@ impl Draft<'_> {
     }
 }
 
-fn next_leader_epoch(record: &mut PartitionRecord) {
+pub(super) fn next_leader_epoch(record: &mut PartitionRecord) {
     // After a quorum recovery, the unchanged epoch marks the partition for its first election.
     if metadata::recovery::awaits_log_ends(&(&*record).into()) {
         return;

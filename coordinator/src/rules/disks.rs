@@ -2,7 +2,7 @@
 //! them.
 
 use metadata::record::{DiskState, Record};
-use protocol::{BrokerId, formats};
+use protocol::{BrokerId, TopicPartition, formats};
 
 use super::Draft;
 
@@ -15,13 +15,18 @@ impl Draft<'_> {
             return;
         }
         self.add_record(Record::DiskStateChanged { broker, state });
+        self.update_replicas_of(broker);
+    }
+
+    /// Recomputes the leader and the ISR of each partition with a replica on `broker`.
+    pub(super) fn update_replicas_of(&mut self, broker: BrokerId) {
         for policy in self.policies_where(|partition| partition.replicas.contains(&broker)) {
             self.update_partition(policy, |_| {});
         }
     }
 
-    /// Whether a broker is active and can store new records.
-    pub(super) fn is_writable(&self, broker: BrokerId) -> bool {
-        self.is_active(broker) && self.image.disk_state(broker).is_writable()
+    /// Whether a replica's broker is active and its disk can store new records.
+    pub(super) fn is_writable(&self, broker: BrokerId, id: TopicPartition) -> bool {
+        self.is_active(broker) && self.image.replica_disk_state(broker, id).is_writable()
     }
 }

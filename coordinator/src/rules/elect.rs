@@ -51,7 +51,7 @@ impl Draft<'_> {
                 }
                 let can_lead = |it| {
                     partition.in_sync.contains(&it)
-                        && self.is_writable(it)
+                        && self.is_writable(it, policy.id)
                         && !self.is_unreachable(partition, it)
                 };
                 if !preferred.is_some_and(can_lead) {

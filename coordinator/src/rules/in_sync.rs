@@ -84,7 +84,7 @@ impl Draft<'_> {
             let registered = self.image.broker(*member);
             let current = registered.is_some_and(|it| *epoch == -1 || it.epoch == *epoch)
                 || mutation::on(Bug::StaleBrokerJoinsIsr);
-            let state = self.state(*member);
+            let state = self.replica_state(*member, change.partition);
             // A leader in controlled shutdown may add the replica that will succeed it.
             let serves = state == BrokerState::Serving
                 || (state == BrokerState::Leaving && *member == leader);

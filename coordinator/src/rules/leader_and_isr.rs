@@ -36,6 +36,11 @@ impl Draft<'_> {
         self.image.broker(broker).map_or(BrokerState::Fenced, |broker| broker.state)
     }
 
+    /// The state of a replica's broker. A replica in an offline directory counts as fenced.
+    pub(super) fn replica_state(&self, broker: BrokerId, id: TopicPartition) -> BrokerState {
+        if self.image.is_offline(broker, id) { BrokerState::Fenced } else { self.state(broker) }
+    }
+
     /// Whether a broker is active: neither fenced nor shutting down.
     pub(super) fn is_active(&self, broker: BrokerId) -> bool {
         self.state(broker) == BrokerState::Serving
@@ -84,7 +89,11 @@ impl Draft<'_> {
         let is_partial = |it: &BrokerId| {
             partition.adding.contains(it) && self.image.balancer().move_of(id).is_some()
         };
-        partition.replicas.iter().copied().find(|it| self.is_active(*it) && !is_partial(it))
+        partition
+            .replicas
+            .iter()
+            .copied()
+            .find(|it| self.replica_state(*it, id) == BrokerState::Serving && !is_partial(it))
     }
 
     /// Applies `change` to a partition, recomputes its leader and ISR, and adds a record if
@@ -105,8 +114,8 @@ impl Draft<'_> {
         let before = partition.to_record(id.topic, id.index);
         let mut after = before.clone();
         change(&mut after);
-        let disk = |broker| self.image.disk_state(broker);
-        reconcile(&mut after, |broker| self.state(broker), disk, policy);
+        let disk = |broker| self.image.replica_disk_state(broker, id);
+        reconcile(&mut after, |broker| self.replica_state(broker, id), disk, policy);
         if after == before {
             return;
         }

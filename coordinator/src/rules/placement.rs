@@ -147,8 +147,8 @@ impl Draft<'_> {
             let index = i32::try_from(first + position).ok().and_then(PartitionIndex::new);
             let in_sync = replicas.iter().copied().filter(|broker| self.is_active(*broker));
             let mut in_sync: Vec<BrokerId> = in_sync.collect();
-            if in_sync.iter().any(|broker| self.is_writable(*broker)) {
-                in_sync.retain(|broker| self.is_writable(*broker));
+            if in_sync.iter().any(|broker| self.image.disk_state(*broker).is_writable()) {
+                in_sync.retain(|broker| self.image.disk_state(*broker).is_writable());
             }
             let leader = in_sync.first().copied();
             if let Some(leader) = leader {

@@ -29,7 +29,7 @@ impl Draft<'_> {
             };
             let candidates = self
                 .complete_replicas(partition)
-                .filter(|it| self.is_writable(*it) && is_better(it));
+                .filter(|it| self.is_writable(*it, policy.id) && is_better(it));
             let Some(successor) = candidates.min_by_key(|it| !partition.in_sync.contains(it))
             else {
                 continue;

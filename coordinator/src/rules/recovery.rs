@@ -28,7 +28,7 @@ pub(super) fn epoch_after(used: LeaderEpoch, now_ms: i64) -> Option<LeaderEpoch>
 impl Draft<'_> {
     /// Elects a leader for each waiting partition whose registered replicas are all in `reports`.
     pub(super) fn elect_from_log_ends(&mut self, reports: &[LogEnd], now_ms: i64) {
-        if missing_brokers(&self.image).next().is_some() {
+        if self.image.balancer().awaits_survivor || missing_brokers(&self.image).next().is_some() {
             return;
         }
         let mut by_partition: BTreeMap<TopicPartition, Vec<&LogEnd>> = BTreeMap::new();

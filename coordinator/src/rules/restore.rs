@@ -167,7 +167,9 @@ impl Draft<'_> {
         }
         let created = self.records.len();
         self.create_partitions(topic.id, first, replicas);
-        for (record, (_, restored)) in self.records[created..].iter_mut().zip(added()) {
+        let partitions =
+            self.records[created..].iter_mut().filter(|it| matches!(it, Record::Partition(_)));
+        for (record, (_, restored)) in partitions.zip(added()) {
             if let Record::Partition(record) = record {
                 let used = restored.leader_epoch;
                 record.leader_epoch = epoch_after(used, now_ms).unwrap_or(used);

@@ -24,6 +24,8 @@ broker:
     limits: {cpu: "1", memory: 2Gi}
   # Fixed after the installation. An empty className selects the default storage class.
   storage: {size: 100Gi, className: ""}
+  # Further volumes for partitions, each like storage, at /var/lib/corelog-1 and so on.
+  extraVolumes: []
   # Serves the schema registry on port 8081 of every broker.
   registry: false
   # TOML for the broker's configuration file. The chart sets dir, kafka, native and admin.

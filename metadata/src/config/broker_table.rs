@@ -44,7 +44,7 @@ keys! {
     "controller.quorum.voters": List = "", Any, Static, WhenSet
         => key "coordinators" "The coordinators of the broker's cluster.";
     "cordoned.log.dirs": List = "", Any, PerBroker, Always
-        => "If not empty, the broker is assigned no new replicas (KIP-1066). Existing replicas stay until they are reassigned.";
+        => "The log directories that are assigned no new replicas, or `*` for all (KIP-1066). Existing replicas stay until they are reassigned.";
     "default.replication.factor": Int = "1", AtLeast(1), Static, Always
         => "The default replication factor of new topics.";
     "delete.topic.enable": Boolean = "true", Any, Static, Always
@@ -163,7 +163,7 @@ keys! {
     "log.dir": List = "/tmp/kafka-logs", Any, Static, Always
         => key "dir" "The log directory.";
     "log.dirs": List = null, Any, Static, Always
-        => key "dir" "The log directory.";
+        => key "log-dirs" "The log directories.";
     "log.local.retention.bytes": Long = "-2", AtLeast(-2), Dynamic, Always
         => "The default of a tiered topic's `local.retention.bytes`.";
     "log.local.retention.ms": Long = "-2", AtLeast(-2), Dynamic, Always
@@ -250,6 +250,8 @@ keys! {
         => "The longest interval between snapshots of a changed compacted partition in the object store, in milliseconds; -1 disables snapshots.";
     "remote.log.storage.system.enable": Boolean = "false", Any, Static, WhenSet
         => "Whether the broker has an object store. The key or flag `object-storage` implies it.";
+    "replica.alter.log.dirs.io.max.bytes.per.second": Long = "9223372036854775807", AtLeast(0), Dynamic, WhenSet
+        => "The limit on each copy between a broker's log directories, in bytes per second.";
     "replica.lag.time.max.ms": Long = "30000", Any, Static, Always
         => "How long a follower may lag before it is no longer in sync, in milliseconds.";
     "share.coordinator.state.topic.min.isr": Short = "2", AtLeast(1), Static, WhenSet

@@ -119,7 +119,7 @@ mod tests {
         );
         assert_eq!(
             error("log.dirs", "/a,/b"),
-            "setting 'log.dirs' is replaced by the key or flag 'dir'"
+            "setting 'log.dirs' is replaced by the key or flag 'log-dirs'"
         );
         let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
         let message = error("authorizer.class.name", authorizer);

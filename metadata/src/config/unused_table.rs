@@ -214,12 +214,11 @@ unused! {
         "controller.quota.window.num": Int = "11", AtLeast(1), Static, WhenSet;
         "controller.quota.window.size.seconds": Int = "1", AtLeast(1), Static, WhenSet;
     }
-    ignored "a broker has one log directory" {
+    ignored "a broker moves one replica at a time between its directories, and keeps running if one fails" {
         "alter.log.dirs.replication.quota.window.num": Int = "11", AtLeast(1), Static, WhenSet;
         "alter.log.dirs.replication.quota.window.size.seconds": Int = "1", AtLeast(1), Static, WhenSet;
         "log.dir.failure.timeout.ms": Long = "30000", AtLeast(1), Static, WhenSet;
         "num.replica.alter.log.dirs.threads": Int = null, Any, Static, WhenSet;
-        "replica.alter.log.dirs.io.max.bytes.per.second": Long = "9223372036854775807", AtLeast(0), Dynamic, WhenSet;
     }
     ignored "the coordinators manage their own log and timeouts" {
         "broker.heartbeat.interval.ms": Int = "2000", Any, Static, WhenSet;

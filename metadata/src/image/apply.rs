@@ -9,6 +9,7 @@ use super::{
     BrokerRecord, ConfigMap, DiskState, Image, Partition, PartitionRecord, Record, Resource, Topic,
 };
 use crate::balancer::BalancerRecord;
+use crate::directories::DirectoryRecord;
 use crate::record::BrokerState;
 use crate::remote::RemoteLog;
 
@@ -181,6 +182,10 @@ impl Image {
                 self.balancer.apply(record);
                 Ok(())
             }
+            Record::Directory(record) => {
+                self.directories.apply(record);
+                Ok(())
+            }
             Record::StoreClaimed(claim) => {
                 self.store_claim = Some(*claim);
                 Ok(())
@@ -252,6 +257,7 @@ impl Image {
             before.copied().filter(|it| !record.replicas.contains(it)).collect();
         for broker in removed {
             self.record_removal(broker, (topic, Some(index)));
+            self.directories.forget_replica(broker, TopicPartition { topic, index });
         }
         let partition = Partition::from(record);
         if let Some(existing) = self.topics.get_mut(&topic) {
@@ -277,6 +283,7 @@ impl Image {
         self.forget_boundaries(id);
         self.forget_recoveries(id);
         self.balancer.forget(id);
+        self.directories.forget_topic(id);
         for broker in brokers {
             self.record_removal(broker, (id, None));
         }
@@ -321,7 +328,10 @@ impl Image {
         // A starting broker deletes the logs of removed replicas before it asks to be unfenced.
         let was_fenced =
             before.is_some_and(|it| it.epoch == broker.epoch && it.state == BrokerState::Fenced);
-        if was_fenced && broker.state == BrokerState::Serving {
+        if was_fenced
+            && broker.state == BrokerState::Serving
+            && !self.has_offline_directory(broker.broker)
+        {
             self.clear_removals(broker.broker);
         }
         Rc::make_mut(&mut self.brokers).insert(broker.broker, broker.clone());
@@ -333,6 +343,7 @@ impl Image {
             .remove(&broker)
             .ok_or(ApplyReason::UnknownBroker(broker))?;
         Rc::make_mut(&mut self.disk_states).remove(&broker);
+        self.directories.apply(&DirectoryRecord::Listed(broker, Vec::new()));
         self.clear_removals(broker);
         self.balancer.apply(&BalancerRecord::Maintenance(broker, None));
         Ok(())

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use protocol::{BrokerId, TopicId, TopicPartition};
 
 use super::{ApplyError, Broker, Image, Record, Resource, Topic};
+use crate::directories::DirectoryRecord;
 use crate::record::BrokerState;
 
 /// A conservative summary of changes: it may include items that did not change.
@@ -61,7 +62,8 @@ impl Changes {
             Record::Partition(it) => {
                 self.partitions.insert(TopicPartition { topic: it.topic, index: it.index });
             }
-            Record::RecoveryPending { partition, .. } => {
+            Record::RecoveryPending { partition, .. }
+            | Record::Directory(DirectoryRecord::Assigned(_, partition, ..)) => {
                 self.partitions.insert(*partition);
             }
             Record::TopicDeleted { topic } | Record::TopicSoftDeleted { topic, .. } => {
@@ -103,6 +105,7 @@ impl Changes {
             | Record::RemoteLogCleared { .. }
             | Record::StoreClaimed(_)
             | Record::Balancer(_)
+            | Record::Directory(_)
             | Record::RemoteLogAdvanced { .. }
             | Record::RemoteLogsRemoved { .. }
             | Record::AclAdded(_)

@@ -32,7 +32,8 @@ impl Image {
     pub(super) fn record_removal(&mut self, broker: BrokerId, replica: RemovedReplica) {
         let known = self.broker(broker).filter(|_| self.formats() >= formats::REMOVED_REPLICAS);
         let Some(state) = known.map(|it| it.state) else { return };
-        let limit = if state == BrokerState::Serving { SERVING_REMOVALS_MAX } else { REMOVALS_MAX };
+        let is_complete = state == BrokerState::Serving && !self.has_offline_directory(broker);
+        let limit = if is_complete { SERVING_REMOVALS_MAX } else { REMOVALS_MAX };
         let removals = Rc::make_mut(Rc::make_mut(&mut self.removals).entry(broker).or_default());
         removals.push_back(replica);
         removals.drain(..removals.len().saturating_sub(limit));

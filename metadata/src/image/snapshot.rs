@@ -19,6 +19,7 @@ impl Image {
         for (&broker, &state) in self.disk_states.iter() {
             records.push(Record::DiskStateChanged { broker, state });
         }
+        records.extend(self.directories.records().map(Record::Directory));
         records.extend(self.removal_records());
         if let Some(broker) = self.producer_ids_for {
             records.push(Record::ProducerIdsAllocated { broker, next: self.next_producer_id });

@@ -10,9 +10,10 @@ use super::encode::{
     TOPIC_CREATED, TOPIC_DELETED, TOPIC_RESTORED, TOPIC_SOFT_DELETED, WITH_SERVED_EPOCH,
 };
 use super::encode::{
-    BALANCER, FORMER_TOPIC_NAME, LOG_BOUNDARY, MARKER_DEFERRED, MARKERS_WRITTEN, RECOVERY_PENDING,
-    REMOTE_LOG_ADVANCED, REMOTE_LOG_CLEARED, REMOTE_LOGS_REMOVED, REMOTE_MANIFEST_ADDED,
-    REMOTE_SEGMENT_ADDED, REPLICA_REMOVED, STORE_CLAIMED, WITH_LEADER_EPOCHS,
+    BALANCER, DIRECTORY, FORMER_TOPIC_NAME, LOG_BOUNDARY, MARKER_DEFERRED, MARKERS_WRITTEN,
+    RECOVERY_PENDING, REMOTE_LOG_ADVANCED, REMOTE_LOG_CLEARED, REMOTE_LOGS_REMOVED,
+    REMOTE_MANIFEST_ADDED, REMOTE_SEGMENT_ADDED, REPLICA_REMOVED, STORE_CLAIMED,
+    WITH_LEADER_EPOCHS,
 };
 use super::{
     BrokerRecord, BrokerState, DecodeError, MemberKey, PartitionRecord, RECORD_BYTES_MAX, Record,
@@ -36,7 +37,7 @@ impl Record {
             BROKER_REGISTERED => WITH_SERVED_EPOCH,
             PARTITION => CLUSTERED,
             FORMER_TOPIC_NAME => WITH_LEADER_EPOCHS,
-            TOPIC_CREATED..=BALANCER => FIRST,
+            TOPIC_CREATED..=DIRECTORY => FIRST,
             unknown => return Err(DecodeError::UnknownKind(unknown)),
         };
         if version > known {
@@ -146,6 +147,7 @@ fn tiering(fields: &mut Fields<'_>, kind: u8) -> Result<Record, DecodeError> {
             partition: fields.take("partition")?,
             source: fields.take("source")?,
         },
+        DIRECTORY => Record::Directory(fields.take("directory record")?),
         BALANCER => Record::Balancer(fields.take("balancer record")?),
         STORE_CLAIMED => Record::StoreClaimed(fields.take("claim")?),
         unknown => return Err(DecodeError::UnknownKind(unknown)),

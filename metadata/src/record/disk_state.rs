@@ -4,8 +4,8 @@ use std::fmt;
 
 use crate::fields::{DecodeError, Field, Fields};
 
-/// The state of the disk that holds a broker's data directory.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+/// The state of the disk that holds a log directory, from the best to the worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum DiskState {
     /// The disk accepts writes and has enough free space.
     #[default]

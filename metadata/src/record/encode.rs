@@ -38,6 +38,7 @@ pub(super) const REMOTE_LOG_CLEARED: u8 = 29;
 pub(super) const RECOVERY_PENDING: u8 = 30;
 pub(super) const STORE_CLAIMED: u8 = 31;
 pub(super) const BALANCER: u8 = 32;
+pub(super) const DIRECTORY: u8 = 33;
 
 pub(super) const RESOURCE_TOPIC: u8 = 1;
 pub(super) const RESOURCE_BROKER: u8 = 2;
@@ -170,6 +171,7 @@ impl Record {
             Self::RecoveryPending { partition, source } => {
                 (RECOVERY_PENDING, FIRST, (*partition, *source)).put(out);
             }
+            Self::Directory(record) => (DIRECTORY, FIRST, record.clone()).put(out),
             Self::Balancer(record) => (BALANCER, FIRST, record.clone()).put(out),
             Self::StoreClaimed(claim) => (STORE_CLAIMED, FIRST, *claim).put(out),
             Self::RemoteLogsRemoved { topic } => {

@@ -62,6 +62,7 @@ struct State {
     flushes: FlushTracker,
     /// Lock files that are held. They are released when the process exits.
     locks: RefCell<BTreeSet<PathBuf>>,
+    mounts: RefCell<BTreeMap<PathBuf, SimDisk>>,
 }
 
 impl SimDisk {
@@ -88,7 +89,39 @@ impl SimDisk {
             cache_losses: Cell::new(0),
             flushes: FlushTracker::default(),
             locks: RefCell::default(),
+            mounts: RefCell::default(),
         }))
+    }
+
+    /// Puts the files below `path` on another disk, or with `None` on this one again. Healing, a
+    /// kill and a crash include the mounted disks.
+    pub fn mount(&self, path: impl AsRef<Path>, disk: Option<Self>) {
+        let (path, mut mounts) = (path.as_ref(), self.0.mounts.borrow_mut());
+        let Some(disk) = disk else { return drop(mounts.remove(path)) };
+        if !disk.0.image.borrow().visible.is_directory(path) {
+            let mut image = disk.0.image.borrow_mut();
+            image.create_dir_all(path).expect("the mount point is no file");
+            image.sync_all_names();
+        }
+        mounts.insert(path.to_owned(), disk);
+    }
+
+    /// The disk that holds `path`.
+    #[must_use]
+    pub fn at(&self, path: &Path) -> Self {
+        self.0
+            .mounts
+            .borrow()
+            .iter()
+            .find(|it| path.starts_with(it.0))
+            .map_or(self, |it| it.1)
+            .clone()
+    }
+
+    fn successor(&self, image: Image, seed: u64, of_mount: impl Fn(&Self) -> Self) -> Self {
+        let next = Self::with(image, self.healthy(), seed);
+        self.0.mounts.borrow().iter().for_each(|(path, it)| next.mount(path, Some(of_mount(it))));
+        next
     }
 
     /// Sets the faults to inject from now on.
@@ -110,6 +143,7 @@ impl SimDisk {
         self.set_faults(DiskFaults::default());
         self.0.fail_next.borrow_mut().clear();
         self.set_stalled(false);
+        self.0.mounts.borrow().values().for_each(Self::heal);
     }
 
     /// Lets `skip` operations of kind `op` succeed and fails the next one with `error`. Calls are
@@ -169,7 +203,7 @@ impl SimDisk {
         let mut rng = Rng::new(seed, salt::CRASH);
         rng.next();
         let image = self.0.image.borrow().crashed(plan, &mut rng);
-        Self::with(image, self.healthy(), seed)
+        self.successor(image, seed, |it| it.crash_with(plan, seed))
     }
 
     /// Returns the disk as a killed process would leave it. Completed writes are visible even if
@@ -179,7 +213,7 @@ impl SimDisk {
         let mut rng = self.0.rng.borrow_mut();
         let image = self.0.image.borrow().killed(&mut rng);
         let seed = rng.next();
-        Self::with(image, self.healthy(), seed)
+        self.successor(image, seed, Self::kill)
     }
 
     /// The current latencies and capacity, without any faults.

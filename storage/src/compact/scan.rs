@@ -103,7 +103,8 @@ impl Throttle {
     async fn limit_rate(&mut self, store: &StoreInner) {
         let before = std::mem::replace(&mut self.io_bytes, io_bytes(store));
         self.debt_bytes += (self.io_bytes - before) as f64;
-        while !store.rejects_writes() {
+        // A log that is moving may wait for this pass to end.
+        while !store.rejects_writes() && !store.transfers.borrow().values().any(Log::is_detached) {
             let Some(rate) = store.compaction.limits.get().bytes_per_second else {
                 self.debt_bytes = 0.0;
                 return;

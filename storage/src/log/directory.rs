@@ -13,6 +13,9 @@ use crate::log::Log;
 pub(super) struct DirectoryUse {
     users: Cell<u32>,
     is_released: Cell<bool>,
+    is_detached: Cell<bool>,
+    is_compaction_paused: Cell<bool>,
+    index_rebuilds: Cell<u32>,
 }
 
 /// Delays the removal of a log's directory until it is dropped.
@@ -28,6 +31,35 @@ impl Drop for DirectoryGuard {
 }
 
 impl Log {
+    /// Starts no compaction while the log's files are being copied, which would have to begin
+    /// again.
+    pub fn pause_compaction(&self, is_paused: bool) {
+        self.0.directory.is_compaction_paused.set(is_paused);
+    }
+
+    pub(crate) fn skips_compaction(&self) -> bool {
+        self.is_uncompactable() || self.0.directory.is_compaction_paused.get()
+    }
+
+    /// Whether the log is moving to another store. Checkpoints still list it as live.
+    pub(crate) fn is_detached(&self) -> bool {
+        self.0.directory.is_detached.get()
+    }
+
+    pub(super) fn set_detached(&self) {
+        self.0.directory.is_detached.set(true);
+        self.wake();
+    }
+
+    /// Changes whenever synced bytes of the log's files may have been overwritten.
+    pub(crate) fn rewrites(&self) -> u32 {
+        self.truncations().wrapping_add(self.0.directory.index_rebuilds.get())
+    }
+
+    pub(super) fn count_index_rebuild(&self) {
+        self.0.directory.index_rebuilds.update(|it| it.wrapping_add(1));
+    }
+
     /// Permits changes to the log's files. `None` if the directory is no longer the log's.
     pub(crate) fn use_directory(&self) -> Option<DirectoryGuard> {
         self.has_directory_access().then(|| {

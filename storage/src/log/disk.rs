@@ -443,7 +443,7 @@ impl Log {
     /// Marks offsets as lost in the log state and records that in the journal, unless they are all
     /// below the log start offset.
     pub(crate) fn mark_lost(&self, store: &StoreInner, lost: Range<i64>, rule: RecoveryRule) {
-        if lost.end <= self.log_start_offset().get() {
+        if lost.end <= self.log_start_offset().get() || !self.has_directory_access() {
             return;
         }
         tracing::error!(partition = %self.partition(), first = lost.start, next = lost.end, "offsets are lost or corrupt; marking them as lost on this replica");

@@ -139,6 +139,7 @@ impl Log {
                 segment.paged_timestamp = largest;
             }
         });
+        self.count_index_rebuild();
         store.memory.reads.forget(self.0.id);
         Ok(())
     }

@@ -135,6 +135,19 @@ impl Log {
         }
     }
 
+    /// Marks the log as detached at a moment when it no longer depends on the journal.
+    pub(crate) async fn flush_and_detach(&self, store: &Rc<StoreInner>) -> Result<(), StoreError> {
+        let _guard = self.begin_truncation(store).await?;
+        loop {
+            self.flush_completely(store).await?;
+            let _held = self.lock_files(store).await.map_err(|_ended| self.lock_error())?;
+            if self.is_fully_flushed(store) {
+                self.set_detached();
+                return Ok(());
+            }
+        }
+    }
+
     /// Why the log's files cannot be locked.
     fn lock_error(&self) -> StoreError {
         if self.is_being_deleted() { StoreError::NotFound } else { StoreError::Fenced }
@@ -158,7 +171,7 @@ impl Log {
     }
 
     /// Flushes the whole log to its segments.
-    async fn flush_completely(&self, store: &Rc<StoreInner>) -> Result<(), StoreError> {
+    pub(crate) async fn flush_completely(&self, store: &Rc<StoreInner>) -> Result<(), StoreError> {
         loop {
             let progress = store.memory.io_progress.notified();
             if self.is_being_deleted() {

@@ -152,13 +152,8 @@ impl StoreInner {
         if self.rejects_writes() || self.confirm_durable().await.is_err() {
             return;
         }
-        while !log.release_directory() {
-            let progress = self.memory.io_progress.notified();
-            self.update_dirty(&log);
-            if self.is_stopped() {
-                return;
-            }
-            progress.await;
+        if self.release_directory(&log).await.is_err() {
+            return;
         }
         self.forget_memory(&log);
         let stray = log.with_state(|state| state.lifecycle == Lifecycle::MovingToStray);
@@ -186,10 +181,23 @@ impl StoreInner {
         }
     }
 
-    fn forget_memory(&self, log: &Log) {
+    /// Waits until no task changes the files of a deleted or detached log, and lets none start.
+    pub(crate) async fn release_directory(&self, log: &Log) -> Result<(), Fenced> {
+        while !log.release_directory() {
+            let progress = self.memory.io_progress.notified();
+            self.update_dirty(log);
+            if self.is_stopped() {
+                return Err(Fenced);
+            }
+            progress.await;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn forget_memory(&self, log: &Log) {
         let bases: Vec<i64> = log.with_tails(|tails| tails.iter().map(|it| it.base).collect());
         for base in bases {
-            log.drop_segment(self, base);
+            log.forget_segment(self, base);
         }
         let producers = log.with_state(|state| state.producers.len());
         self.subtract_producers(producers);

@@ -86,6 +86,29 @@ pub(crate) async fn open(
     Ok((Store(inner), report))
 }
 
+impl Store {
+    /// A fenced store without logs, for a shard whose directory is offline for `reason`.
+    pub fn offline(world: World, config: StoreConfig, reason: &str) -> Self {
+        let (paths, superblock) =
+            (Paths::new(&config.dir, 0, 0), init::first_superblock(&world, &config, [0; 16]));
+        let store = Self(make_inner(world, config, paths, superblock, Vec::new()));
+        store.0.journal.pending_groups.borrow_mut().next_sequence = 1;
+        let error = Rc::new(io::Error::other(reason));
+        store
+            .0
+            .health
+            .fence
+            .replace(Some(crate::FenceReason { what: "open the directory", error }));
+        store
+    }
+
+    /// Makes a fenced store list no logs any more, and returns the partitions that it had.
+    pub fn take_offline(&self) -> Vec<protocol::TopicPartition> {
+        assert!(self.fenced().is_some(), "only a fenced store may forget its logs");
+        self.0.logs.take().into_keys().collect()
+    }
+}
+
 /// Scans a shard's journal, determines the valid chain and replays it.
 pub(crate) async fn recover(
     world: &World,
@@ -436,6 +459,7 @@ fn make_inner(
         logs: RefCell::default(),
         by_id: RefCell::default(),
         deleting: RefCell::default(),
+        transfers: RefCell::default(),
         next_log: Cell::new(1),
         scheduler: Scheduler::new(),
         cpu_check: Cell::default(),

@@ -164,7 +164,11 @@ fn logs_of(old_journals: &OldJournals) -> BTreeMap<TopicPartition, SourcedLog> {
                 }
                 Entry::Occupied(mut taken) => {
                     let (_, other) = taken.get();
-                    if !log.is_being_deleted() && !other.is_being_deleted() {
+                    // An interrupted move between shards leaves two equal logs.
+                    if !log.is_being_deleted()
+                        && !other.is_being_deleted()
+                        && log.log_end_offset() != other.log_end_offset()
+                    {
                         tracing::error!(partition = %log.partition(), "two journals have a live log for this partition; keeping the one with the newer epoch");
                     }
                     // The files belong to the live log, or else to the log with the newest leader

@@ -27,6 +27,7 @@ mod recreate;
 mod reshard;
 mod scheduler;
 mod transactions;
+mod transfer;
 mod write_cache;
 
 const RING: &str = "/data/shards/0/ring-0";

@@ -32,7 +32,7 @@ use crate::fixture::{Fixture, end_cluster, is_apache_kafka, now_ms, start_cluste
 use crate::wire::{Client, batch};
 
 /// The APIs that change state when authorized.
-const CHANGES: [Api; 22] = [
+const CHANGES: [Api; 23] = [
     Api::CreateTopics,
     Api::CreatePartitions,
     Api::AlterConfigs,
@@ -50,6 +50,7 @@ const CHANGES: [Api; 22] = [
     Api::DeleteAcls,
     Api::AlterClientQuotas,
     Api::AlterUserScramCredentials,
+    Api::AlterReplicaLogDirs,
     Api::ElectLeaders,
     Api::AlterPartitionReassignments,
     Api::AddRaftVoter,

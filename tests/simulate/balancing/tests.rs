@@ -15,11 +15,11 @@ use crate::machines::{ClusterNode, Machines, coordinator_config, coordinators};
 
 const REBUILD_DELAY: u64 = 20;
 
-struct Scenario {
-    machines: Machines,
-    world: World,
+pub(crate) struct Scenario {
+    pub(crate) machines: Machines,
+    pub(crate) world: World,
     cluster: Cluster,
-    admin: Admin,
+    pub(crate) admin: Admin,
     producer: Producer,
     written: Cell<usize>,
 }
@@ -31,9 +31,20 @@ fn play(
     partitions: i32,
     test: impl AsyncFnOnce(Scenario) + 'static,
 ) {
-    let sim = Sim::new(1);
-    let mut machines = Machines::new(&sim, 1);
-    (machines.racks, machines.changes_shards) = (racks, false);
+    let mut machines =
+        Machines::new(&Sim::new(std::env::var("SEED").map_or(1, |it| it.parse().unwrap())), 1);
+    machines.racks = racks;
+    play_on(machines, brokers, partitions, test);
+}
+
+pub(crate) fn play_on(
+    mut machines: Machines,
+    brokers: u8,
+    partitions: i32,
+    test: impl AsyncFnOnce(Scenario) + 'static,
+) {
+    let sim = machines.sim.clone();
+    machines.changes_shards = false;
     let played = sim.run(|world| async move {
         coordinators()
             .chain((1..=brokers).map(ClusterNode::Broker))
@@ -55,7 +66,7 @@ fn play(
 
 impl Scenario {
     /// Writes one record for each pair of a partition and a size.
-    async fn write(&self, records: impl IntoIterator<Item = (i32, usize)>) {
+    pub(crate) async fn write(&self, records: impl IntoIterator<Item = (i32, usize)>) {
         let mut receipts = Vec::new();
         for (index, bytes) in records {
             receipts.push(
@@ -71,7 +82,7 @@ impl Scenario {
         }
     }
 
-    async fn check_records(&self) {
+    pub(crate) async fn check_records(&self) {
         let (consumer, mut count) = (Consumer::new(&self.cluster, ConsumerConfig::default()), 0);
         consumer.assign_topic("t", Seek::Offset(0)).await.unwrap();
         while let Some(fetched) = consumer.poll(Duration::from_secs(5)).await.unwrap() {
@@ -90,11 +101,11 @@ impl Scenario {
         .await
     }
 
-    async fn partitions(&self) -> Vec<PartitionView> {
+    pub(crate) async fn partitions(&self) -> Vec<PartitionView> {
         crate::health::describe_all(&self.world, &self.admin).await[0].partitions.clone()
     }
 
-    async fn until_all(&self, what: &str, holds: impl Fn(&PartitionView) -> bool) {
+    pub(crate) async fn until_all(&self, what: &str, holds: impl Fn(&PartitionView) -> bool) {
         eventually(&self.world, what, async || {
             self.partitions()
                 .await
@@ -109,23 +120,38 @@ impl Scenario {
         self.partitions().await.into_iter().map(|it| it.replicas.into_iter().collect()).collect()
     }
 
-    async fn sleep(&self, seconds: u64) {
+    pub(crate) async fn sleep(&self, seconds: u64) {
         self.world.sleep(Duration::from_secs(seconds)).await;
     }
 
-    fn kill(&self, id: u8) {
-        self.machines.sim.kill(ClusterNode::Broker(id).machine());
+    pub(crate) fn kill(&self, id: u8) {
+        self.machines.sim.end_process(ClusterNode::Broker(id).machine());
     }
 
-    fn start(&self, id: u8) {
+    pub(crate) fn start(&self, id: u8) {
         self.machines.start(ClusterNode::Broker(id));
     }
 
-    async fn set(&self, name: &str, value: &str) {
+    pub(crate) async fn set(&self, name: &str, value: &str) {
         self.admin
             .alter_cluster_configs(None, &[ConfigChange::Set(name.into(), value.into())])
             .await
             .unwrap();
+    }
+
+    /// Kills all nodes, and starts a quorum that is recovered from an `old` disk of coordinator 1.
+    pub(crate) async fn recover_from(&self, old: runtime::sim::SimDisk) {
+        let (sim, survivor) = (&self.machines.sim, ClusterNode::Coordinator(1).machine());
+        (1..=6).for_each(|id| self.kill(id));
+        for node in coordinators() {
+            sim.kill(node.machine());
+            sim.replace_disk(node.machine(), 1);
+        }
+        sim.set_disk(survivor, old);
+        let options = RecoveryOptions { apply: true, ..RecoveryOptions::default() };
+        coordinator::recover(&sim.world(survivor), &coordinator_config(1), options).await.unwrap();
+        sim.kill(survivor);
+        coordinators().for_each(|node| self.machines.start(node));
     }
 
     /// Makes copies so slow that they stay in progress.
@@ -164,7 +190,13 @@ fn three_brokers_under_skewed_load_become_six() {
                 [2 * sum(&|it| it.replicas.contains(&id)), 6 * sum(&|it| it.leader == Some(id))];
             assert!(
                 shares.iter().all(|it| it.abs_diff(total) <= total / 10),
-                "{id}: {shares:?} of {total}"
+                "{id}: {shares:?} of {total}: {:?} {:?}",
+                Vec::from_iter(partitions.iter().map(|it| (
+                    size(it.index),
+                    it.leader.unwrap(),
+                    &it.replicas
+                ))),
+                it.until("", |_| true).await
             );
         }
         it.check_records().await;
@@ -298,16 +330,7 @@ fn a_recovery_from_older_metadata_finds_the_replicas_that_have_moved_since() {
         it.write([(0, 10), (1, 10)]).await;
         it.sleep(2).await;
 
-        (1..=6).for_each(|id| it.kill(id));
-        for node in coordinators() {
-            sim.kill(node.machine());
-            sim.replace_disk(node.machine(), 1);
-        }
-        sim.set_disk(survivor, old);
-        let options = RecoveryOptions { apply: true, ..RecoveryOptions::default() };
-        coordinator::recover(&sim.world(survivor), &coordinator_config(1), options).await.unwrap();
-        sim.kill(survivor);
-        coordinators().for_each(|node| it.machines.start(node));
+        it.recover_from(old).await;
         for id in 1..=6 {
             it.start(id);
             it.sleep(5).await;

@@ -2,15 +2,18 @@
 
 use std::rc::Rc;
 
+use metadata::Image;
 use metadata::control::{Command, Lost, Registration, Reply};
+use metadata::directories::DirectoryCommand;
 use metadata::record::BrokerRecord;
-use protocol::{ErrorCode, Offset};
+use protocol::{ErrorCode, Offset, formats};
 
 use super::tail::MetadataTail;
 use super::{ControllerLink, RETRY_BACKOFF};
 use crate::cluster::inventory;
+use crate::config::REPLACEMENT_FILE;
 use crate::controller_client::decide::{self, ChangeError};
-use crate::shard::Shard;
+use crate::shard::{Shard, disk};
 
 const LOGS_PER_COMMAND: usize = 5_000;
 
@@ -23,6 +26,8 @@ impl ControllerLink {
         tail: &mut MetadataTail,
     ) -> Result<Vec<inventory::ShardInventory>, ChangeError> {
         self.catch_up(shard, tail, None).await?;
+        self.reject_undeclared_replacements(shard, tail.image()).await;
+        self.require_directory_support(shard, tail).await?;
         self.persisted.update(shard, tail.image(), None).await?;
         let logs_on_disk = inventory::collect(shard).await?;
         if self.persisted.is_outdated(tail.image(), &self.record) {
@@ -39,6 +44,7 @@ impl ControllerLink {
         let lost = if lost.is_empty() { Lost::Nothing } else { Lost::Logs(lost) };
         let epoch = self.register(shard, lost).await?;
         self.catch_up(shard, tail, Offset::new(epoch)).await?;
+        self.report_directories(shard, tail).await?;
         let unassigned =
             inventory::unassigned_logs(tail.image(), self.record.broker, &logs_on_disk);
         for logs in unassigned.chunks(LOGS_PER_COMMAND) {
@@ -47,11 +53,118 @@ impl ControllerLink {
                 "reporting logs that the recovered metadata does not assign to this broker"
             );
             let command = Command::RecoverReplicas(self.record.broker, logs.to_vec());
-            let (version, _) = self.send_until_processed(shard, &command).await?;
-            self.catch_up(shard, tail, Some(version)).await?;
+            self.execute(shard, tail, &command).await?;
+        }
+        for logs in
+            inventory::misplaced_logs(shard, tail.image(), &logs_on_disk).chunks(LOGS_PER_COMMAND)
+        {
+            tracing::warn!(
+                count = logs.len(),
+                "logs are not in the directories that the metadata assigns; using them, outside the ISR"
+            );
+            self.execute(
+                shard,
+                tail,
+                &self.directory_command(DirectoryCommand::Found(logs.to_vec())),
+            )
+            .await?;
         }
         self.persisted.update(shard, tail.image(), Some(self.record.broker)).await?;
+        // From now on, a directory with an earlier registration is an older copy.
+        self.report_directories(shard, tail).await?;
+        for (dir, (status, _)) in shard.config.log_dirs().iter().zip(disk::statuses(shard).await) {
+            if shard.node.had_several_directories && status.state.is_writable() {
+                let _usually_absent =
+                    shard.world.disk().remove_file(dir.join(REPLACEMENT_FILE)).await;
+            }
+        }
+        for gone in disk::unconfigured(shard, tail.image()) {
+            tracing::error!(
+                dir = gone.path,
+                "a directory is offline because it is not in log-dirs"
+            );
+        }
         Ok(logs_on_disk)
+    }
+
+    /// An outdated list of the directories can make an empty mount point pass for a new disk.
+    async fn reject_undeclared_replacements(&self, shard: &Rc<Shard>, image: &Image) {
+        let Some(known) = image.broker(self.record.broker) else { return };
+        if known.directory != self.record.directory {
+            return tracing::warn!(
+                "this broker starts without its previous data; if that is unexpected, stop it and check the mounts"
+            );
+        }
+        for (index, dir) in shard.config.log_dirs().iter().enumerate() {
+            if self.persisted.by_directory[index].get() == 0
+                && disk::unconfigured(shard, image).any(|it| dir == &it.path)
+                && !shard.world.disk().exists(dir.join(REPLACEMENT_FILE)).await.unwrap_or(false)
+            {
+                let reason = "it is new, and another disk belongs there; mount that, or else empty the directory and run 'corelog log replace-dir'; then restart the broker";
+                super::disk::fence_directory(shard, index, reason.to_owned()).await;
+            }
+        }
+    }
+
+    async fn require_directory_support(
+        &self,
+        shard: &Shard,
+        tail: &mut MetadataTail,
+    ) -> Result<(), ChangeError> {
+        if !self.lists_directories(shard, tail.image())
+            || tail.image().formats() >= formats::BALANCER
+        {
+            return Ok(());
+        }
+        if self.persisted.formats() < formats::BALANCER {
+            return Err(ChangeError::Formats(format!(
+                "format level is {}, and several log directories need {}; start with the original directory alone, and run 'corelog cluster finalize'",
+                tail.image().formats(),
+                formats::BALANCER
+            )));
+        }
+        // A quorum recovery has lost the level, which every node supports.
+        self.execute(
+            shard,
+            tail,
+            &Command::SetFeature(formats::FORMATS.to_owned(), formats::BALANCER),
+        )
+        .await
+    }
+
+    async fn report_directories(
+        &self,
+        shard: &Rc<Shard>,
+        tail: &mut MetadataTail,
+    ) -> Result<(), ChangeError> {
+        if !self.lists_directories(shard, tail.image()) {
+            return Ok(());
+        }
+        let mut statuses = Vec::from_iter(disk::statuses(shard).await.into_iter().map(|it| it.0));
+        for (status, dir) in
+            statuses.iter_mut().zip(shard.config.log_dirs()).filter(|it| it.0.state.is_writable())
+        {
+            status.space = shard.world.disk().space(dir).await.unwrap_or_default();
+        }
+        self.execute(
+            shard,
+            tail,
+            &self.directory_command(DirectoryCommand::Report(
+                self.describe_directories(shard, &statuses),
+            )),
+        )
+        .await
+    }
+
+    /// Sends a command, and fetches the metadata up to its result.
+    async fn execute(
+        &self,
+        shard: &Shard,
+        tail: &mut MetadataTail,
+        command: &Command,
+    ) -> Result<(), ChangeError> {
+        let (version, _) = self.send_until_processed(shard, command).await?;
+        self.catch_up(shard, tail, Some(version)).await
     }
 
     async fn send_until_processed(

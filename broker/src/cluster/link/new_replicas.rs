@@ -42,7 +42,8 @@ impl NewReplicas {
         mut owners: Vec<PartitionOwner>,
     ) -> Result<(), ChangeError> {
         let own_id = shard.node.broker_id;
-        let mut missing = apply::newly_assigned(shard, next.records());
+        let _lock = shard.view.moves.lock.acquire(1).await;
+        let mut missing = apply::mentioned_replicas(shard, next.records());
         missing.append(&mut shard.view.missing_logs());
         // No log is created for a deleted topic, and after a quorum recovery its restore has no
         // partition records. The first election needs a log on every replica.
@@ -50,12 +51,16 @@ impl NewReplicas {
             let Record::TopicRestored { topic, .. } = record else { continue };
             let Some(restored) = image.topic(*topic) else { continue };
             let ids = restored.indexed().map(|(index, _)| TopicPartition { topic: *topic, index });
-            missing.extend(ids.filter(|id| shard.view.owner(*id).is_none()));
+            missing.extend(ids);
         }
         let found: BTreeSet<TopicPartition> = owners.iter().map(|(id, _)| *id).collect();
         missing.retain(|id| {
             let assignment = image.partition(id.topic, id.index);
+            let is_owned = shard.view.owner(*id).is_some_and(|it| shard.may_own(image, *id, it));
             !found.contains(id)
+                && !is_owned
+                && !image.is_offline(own_id, *id)
+                && !shard.view.moves.is_handing_over(*id)
                 && assignment.is_some_and(|assignment| assignment.replicas.contains(&own_id))
         });
         let created = apply::create_replica_logs(shard, image, missing).await?;

@@ -1,41 +1,68 @@
-//! Cluster state persisted in the broker's data directory: the format level and the broker's last
+//! Cluster state persisted in the broker's log directories: the format level and the broker's last
 //! registration.
 
 use std::cell::Cell;
+use std::rc::Rc;
 
-use metadata::record::BrokerRecord;
+use metadata::record::{BrokerRecord, DiskState};
 use metadata::{Image, recovery};
 use protocol::BrokerId;
 use protocol::formats::{self, REGISTRATIONS};
 use storage::{Manifest, OpenError};
 
 use crate::controller_client::decide::ChangeError;
-use crate::shard::Shard;
+use crate::shard::{Shard, disk};
 
 /// In-memory copy of the cluster state in the manifest.
 pub(super) struct PersistedState {
     formats: Cell<i16>,
+    /// The highest registration in any manifest.
     registration: Cell<i64>,
+    /// The registration in the manifest of each directory.
+    pub(super) by_directory: Vec<Cell<i64>>,
     /// The recovery generation of the first metadata that this process fetched. Not persisted: the
     /// broker epoch in `registration` includes it.
     generation: Cell<Option<u32>>,
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "map_err passes the error by value")]
-fn directory_error(error: OpenError) -> ChangeError {
-    ChangeError::Directory(error.to_string())
+/// Takes one of several directories offline. Any other failure is the broker's.
+async fn handle_error(
+    shard: &Rc<Shard>,
+    index: usize,
+    error: OpenError,
+) -> Result<(), ChangeError> {
+    if !shard.has_several_directories() {
+        return Err(ChangeError::Directory(error.to_string()));
+    }
+    super::disk::fence_directory(shard, index, error.to_string()).await;
+    Ok(())
 }
 
 impl PersistedState {
-    pub(super) async fn read(shard: &Shard) -> Result<Self, ChangeError> {
-        let manifest =
-            Manifest::read(&shard.world, &shard.config.dir).await.map_err(directory_error)?;
-        let (formats, registration) = (manifest.formats, manifest.registration);
+    pub(super) async fn read(shard: &Rc<Shard>) -> Result<Self, ChangeError> {
+        let (mut formats, by_directory) =
+            (formats::FIRST, vec![Cell::new(0); shard.node.directories.len()]);
+        for (index, dir) in shard.config.log_dirs().iter().enumerate() {
+            match Manifest::read(&shard.world, dir).await {
+                Ok(manifest) => {
+                    formats = formats.max(manifest.formats);
+                    by_directory[index].set(manifest.registration);
+                }
+                Err(error) => handle_error(shard, index, error).await?,
+            }
+        }
+        let registration = by_directory.iter().map(Cell::get).max().unwrap_or(0);
         Ok(Self {
+            by_directory,
             formats: Cell::new(formats),
             registration: Cell::new(registration),
             generation: Cell::new(None),
         })
+    }
+
+    /// The highest format level in any manifest.
+    pub(super) fn formats(&self) -> i16 {
+        self.formats.get()
     }
 
     /// The broker epoch of the last registration, or 0 if the manifest has none.
@@ -58,7 +85,7 @@ impl PersistedState {
     /// its registration.
     pub(super) async fn update(
         &self,
-        shard: &Shard,
+        shard: &Rc<Shard>,
         image: &Image,
         registered: Option<BrokerId>,
     ) -> Result<(), ChangeError> {
@@ -83,8 +110,19 @@ impl PersistedState {
         if (level, registration) == (self.formats.get(), self.registration.get()) {
             return Ok(());
         }
-        let noted = Manifest::update(&shard.world, &shard.config.dir, level, registration).await;
-        noted.map_err(directory_error)?;
+        for (index, (status, _)) in disk::statuses(shard).await.into_iter().enumerate() {
+            // The controller compares each directory with what it last had, so one may fall behind.
+            let can_wait = status.state == DiskState::Stalled && level == self.formats.get();
+            if shard.has_several_directories() && (status.state == DiskState::Failed || can_wait) {
+                continue;
+            }
+            let (dir, stored) = (&shard.config.log_dirs()[index], &self.by_directory[index]);
+            let next = if known.is_some() { registration } else { stored.get() };
+            match Manifest::update(&shard.world, dir, level, next).await {
+                Ok(()) => stored.set(next),
+                Err(error) => handle_error(shard, index, error).await?,
+            }
+        }
         if self.formats.replace(level) != level {
             tracing::info!(level, "cluster format level changed");
         }

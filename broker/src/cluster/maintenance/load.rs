@@ -10,7 +10,7 @@ use metadata::control::Command;
 use protocol::formats;
 use runtime::ShardId;
 
-use crate::shard::Shard;
+use crate::shard::{Shard, disk};
 
 /// Keeps a command from delaying the heartbeats behind it on a slow link.
 const REPLICAS_PER_COMMAND: usize = 500;
@@ -40,7 +40,8 @@ fn interval(shard: &Shard) -> Option<Duration> {
 }
 
 async fn send(shard: &Rc<Shard>, previous_other: &mut u64) {
-    let (space, mut replicas, mut bytes) = (shard.disk.get().space, Vec::new(), 0);
+    let (space, mut replicas, mut bytes) =
+        (disk::total_space(&disk::statuses(shard).await), Vec::new(), 0);
     for id in ShardId::all(shard.count()) {
         let Ok((loads, total)) = shard.on(id, measure).await else { return };
         replicas.extend(loads);

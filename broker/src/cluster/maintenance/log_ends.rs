@@ -43,12 +43,17 @@ pub(super) async fn report(shard: Rc<Shard>) {
             shard.world.sleep(REPORT_INTERVAL).await;
             continue;
         }
-        if round.is_multiple_of(WARNING_PERIOD) {
+        if round.is_multiple_of(WARNING_PERIOD) && image.balancer().awaits_survivor {
+            tracing::warn!(
+                partitions = waiting,
+                "after a quorum recovery, only empty brokers have started; start one that has its data, or repeat the recovery with all brokers in --lost-brokers"
+            );
+        } else if round.is_multiple_of(WARNING_PERIOD) {
             tracing::warn!(
                 partitions = waiting,
                 missing_brokers = ?Vec::from_iter(missing_brokers(&image).map(BrokerId::get)),
                 "after a quorum recovery, partitions stay offline until all brokers have \
-                 restarted; see docs/user/runbooks/lost-quorum.md"
+                 restarted with all their directories; see docs/user/runbooks/lost-quorum.md"
             );
         }
         // Until the object store has been read, any other topic may turn out to be tiered.

@@ -1,27 +1,30 @@
-//! Keeps a copy of the deferred transaction markers in the broker's data directory (decision 0037).
+//! Keeps a copy of the deferred transaction markers in each log directory (decision 0037).
 //!
 //! A quorum recovery can return to metadata from before a marker was stored, and the transaction
 //! coordinator has forgotten the transaction by then. Brokers therefore send their copies to the
 //! new quorum. The same goes for the names of renamed topics, by which markers find their logs,
-//! for the offsets at which they were renamed, and for the list of brokers (decision 0041).
+//! for the offsets at which they were renamed, and for the lists of brokers and of directories
+//! (decisions 0041 and 0042).
 
 use std::cell::RefCell;
 use std::io;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
 use metadata::backup::Backup;
 use metadata::control::Command;
-use metadata::record::{BoundaryKind, LogBoundary, Record};
-use metadata::recovery::{generation, known_peers, lacks_name, used_names};
+use metadata::directories::{DirectoryCommand, DirectoryRecord};
+use metadata::record::{BoundaryKind, DiskState, LogBoundary, Record};
+use metadata::recovery::{generation, known_directories, known_peers, lacks_name, used_names};
 use protocol::Offset;
 use runtime::ShardId;
 use runtime::sync::Semaphore;
 
 use crate::controller_client::decide::ChangeError;
 use crate::partitions::replicate::METADATA_LAG_MAX;
-use crate::shard::Shard;
 use crate::shard::metrics::Count;
+use crate::shard::{Shard, disk};
 
 const FILE_NAME: &str = "deferred-markers";
 /// Ten times the size of the most markers that the controller stores.
@@ -46,6 +49,8 @@ impl MarkerFile {
     async fn update(&self, shard: &Rc<Shard>) -> Result<(), ChangeError> {
         let wanted = shard.view.image().version();
         let _lock = self.lock.acquire(1).await;
+        // A new directory has no copy yet.
+        let must_write = self.saved.borrow().is_none() && shard.has_several_directories();
         if self.saved.borrow().is_none() {
             self.saved.replace(Some(load(shard).await?));
         }
@@ -65,45 +70,80 @@ impl MarkerFile {
             .chain(offsets)
             .chain(markers)
             .chain(known_peers(&image, shard.node.broker_id))
+            .chain(known_directories(&image, shard.node.broker_id))
             .collect();
         let version = image.version();
         let is_unchanged = self.saved.borrow().as_ref().is_some_and(|(before, saved)| {
             *saved == records
                 && (saved.is_empty() || generation(before.get()) == generation(version.get()))
         });
-        if !is_unchanged {
+        if !is_unchanged || must_write {
             let file = Backup {
                 cluster_id: shard.node.cluster_id.clone(),
                 created_ms: shard.world.wall_ms(),
                 version,
                 records: records.clone(),
             };
-            let path = shard.config.dir.join(FILE_NAME);
-            let written = shard.world.disk().replace(path, file.encode()).await;
-            written.map_err(|error| ChangeError::Directory(error.to_string()))?;
+            write_copies(shard, &file.encode()).await?;
         }
         self.saved.replace(Some((version, records)));
         Ok(())
     }
 }
 
-/// Reads the file. If the quorum was recovered since it was written, has the controller store its
-/// markers again.
-async fn load(shard: &Rc<Shard>) -> Result<(Offset, Vec<Record>), ChangeError> {
-    let path = shard.config.dir.join(FILE_NAME);
+/// The copies in the directories that respond, or the only one.
+async fn paths(shard: &Rc<Shard>) -> Vec<PathBuf> {
+    let all = shard.config.log_dirs().iter().zip(disk::statuses(shard).await);
+    let usable =
+        all.filter(|(_, it)| it.0.state < DiskState::Stalled || !shard.has_several_directories());
+    usable.map(|(dir, _)| dir.join(FILE_NAME)).collect()
+}
+
+/// Succeeds if one copy was written.
+async fn write_copies(shard: &Rc<Shard>, bytes: &[u8]) -> Result<(), ChangeError> {
+    let (disk, mut result) = (shard.world.disk(), Err(io::Error::other("no directory is usable")));
+    for path in paths(shard).await {
+        let write = disk.replace(path, bytes.to_vec());
+        result = result.or(match shard.has_several_directories() {
+            true => shard
+                .world
+                .timeout(disk::STALLED_AFTER, write)
+                .await
+                .unwrap_or(Err(io::ErrorKind::TimedOut.into())),
+            false => write.await,
+        });
+    }
+    result.map_err(|error| ChangeError::Directory(error.to_string()))
+}
+
+async fn read_copy(shard: &Shard, path: PathBuf) -> io::Result<Option<Backup>> {
     let file = match shard.world.disk().read_to_end(&path, FILE_BYTES_MAX).await {
         Ok(bytes) => Backup::decode(&bytes).ok(),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return Ok((Offset::ZERO, Vec::new()));
-        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) if error.kind() == io::ErrorKind::InvalidData => None,
-        Err(error) => return Err(ChangeError::Directory(error.to_string())),
+        Err(error) => return Err(error),
     };
-    let Some(Backup { version, records, .. }) = file else {
+    if file.is_none() {
         shard.metrics.add(Count::MarkerFileErrors, 1);
         tracing::error!(path = %path.display(), "the copy of the deferred transaction markers is damaged; replacing it from the metadata");
-        let removed = shard.world.disk().remove_file(path).await;
-        removed.map_err(|error| ChangeError::Directory(error.to_string()))?;
+        shard.world.disk().remove_file(path).await?;
+    }
+    Ok(file)
+}
+
+/// Reads the newest copy. If the quorum was recovered since it was written, has the controller
+/// store its markers again.
+async fn load(shard: &Rc<Shard>) -> Result<(Offset, Vec<Record>), ChangeError> {
+    let mut copies = Vec::new();
+    for path in paths(shard).await {
+        copies.extend(
+            read_copy(shard, path)
+                .await
+                .map_err(|error| ChangeError::Directory(error.to_string()))?,
+        );
+    }
+    let Some(Backup { version, records, .. }) = copies.into_iter().max_by_key(|it| it.version)
+    else {
         return Ok((Offset::ZERO, Vec::new()));
     };
     let current = shard.view.image().version();
@@ -114,7 +154,10 @@ async fn load(shard: &Rc<Shard>) -> Result<(Offset, Vec<Record>), ChangeError> {
             "sent brokers, transaction markers and topic names to the new quorum"
         );
         // A partition may have a leader already.
-        if !records.iter().all(|it| matches!(it, Record::BrokerRegistered(_))) {
+        if !records
+            .iter()
+            .all(|it| matches!(it, Record::BrokerRegistered(_) | Record::Directory(_)))
+        {
             shard.world.sleep(METADATA_LAG_MAX).await;
         }
     }
@@ -127,6 +170,12 @@ async fn resend(shard: &Rc<Shard>, records: &[Record]) -> Result<(), ChangeError
         match record {
             Record::BrokerRegistered(it) if image.broker(it.broker).is_none() => {
                 shard.decide(Command::RecoverBroker(it)).await?;
+            }
+            Record::Directory(DirectoryRecord::Listed(broker, last)) => {
+                let epoch = image.broker(broker).map_or(-1, |it| it.epoch);
+                shard
+                    .decide(Command::Directory(broker, epoch, DirectoryCommand::Recover(last)))
+                    .await?;
             }
             Record::MarkerDeferred(it) if !image.contains_marker(&it) => markers.push(it),
             Record::FormerTopicName { topic, name, deleted_ms, leader_epochs }

@@ -341,7 +341,7 @@ impl Partition {
         let is_eligible = |peer: &PeerIdentity| {
             image.broker(peer.broker).is_some_and(|known| {
                 known.epoch == peer.broker_epoch && known.state == BrokerState::Serving
-            }) && image.disk_state(peer.broker).is_writable()
+            }) && image.replica_disk_state(peer.broker, self.id).is_writable()
                 && is_connected(peer)
                 && is_trimmed(peer)
         };

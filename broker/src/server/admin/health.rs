@@ -15,7 +15,7 @@ use openmetrics::http::AdminResponse;
 use protocol::BrokerId;
 use runtime::ShardId;
 
-use crate::shard::Shard;
+use crate::shard::{Shard, disk};
 
 /// A shard that processes no work for this long is considered stuck.
 const STUCK_AFTER: Duration = Duration::from_secs(3);
@@ -60,8 +60,12 @@ pub(super) async fn respond(shard: &Rc<Shard>, probe: Probe) -> AdminResponse {
     let is_leaving = shard.is_stopping() && probe != Probe::Live;
     if problems.is_empty() && !is_leaving {
         let mut body = serde_json::json!({ "status": "ok", "io": io });
-        let mut warnings =
-            Vec::from_iter(shard.disk.get().reason().filter(|_| probe == Probe::Healthy));
+        let mut warnings = match probe {
+            Probe::Healthy => {
+                disk::statuses(shard).await.into_iter().filter_map(|it| it.1).collect()
+            }
+            _ => Vec::new(),
+        };
         if probe != Probe::Live && has_lost_controller(shard).await {
             warnings.push("this broker cannot reach a controller".to_owned());
         }
@@ -102,10 +106,12 @@ async fn stuck(shard: &Rc<Shard>) -> Vec<String> {
 
 /// Returns the status and the problems of a disk that accepts no writes.
 async fn disk_problems(shard: &Rc<Shard>) -> (&'static str, Vec<String>) {
-    let (fenced, disk) = (fenced(shard).await, shard.disk.get());
-    match disk.state {
-        DiskState::Full if fenced.is_empty() => ("disk full", Vec::from_iter(disk.reason())),
-        DiskState::Stalled if fenced.is_empty() => ("disk stalled", Vec::from_iter(disk.reason())),
+    let (fenced, all) = (fenced(shard).await, disk::statuses(shard).await);
+    let reasons = all.iter().filter_map(|it| it.1.clone()).collect();
+    match all.iter().map(|it| it.0.state).max().unwrap_or_default() {
+        DiskState::Full if fenced.is_empty() => ("disk full", reasons),
+        DiskState::Stalled if fenced.is_empty() => ("disk stalled", reasons),
+        DiskState::Failed if all.len() > 1 => ("fenced", reasons),
         _ => ("fenced", fenced),
     }
 }

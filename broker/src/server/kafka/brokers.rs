@@ -11,9 +11,14 @@ pub(super) fn ids(brokers: &[BrokerId]) -> Vec<i32> {
 }
 
 /// Returns the replicas on fenced or unregistered brokers.
-pub(super) fn offline(image: &Image, partition: &Partition) -> Vec<i32> {
+pub(super) fn offline(
+    image: &Image,
+    id: protocol::TopicPartition,
+    partition: &Partition,
+) -> Vec<i32> {
     let gone = |broker: &&BrokerId| {
         image.broker(**broker).is_none_or(|broker| broker.state == BrokerState::Fenced)
+            || image.is_offline(**broker, id)
     };
     partition.replicas.iter().filter(gone).map(|broker| broker.get()).collect()
 }

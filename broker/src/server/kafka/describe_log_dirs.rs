@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use metadata::Image;
 use metadata::acl::Operation;
+use metadata::record::DiskState;
 use protocol::kafka::describe_log_dirs::{
     DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
     DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -17,7 +18,7 @@ use super::{Request, RequestError};
 use crate::partitions::response::EncodedResponse;
 use crate::partitions::scatter;
 use crate::server::authorizer::Authorizer;
-use crate::shard::Shard;
+use crate::shard::{Shard, disk};
 
 /// Reports the size of each requested partition.
 pub(super) async fn handle(
@@ -40,43 +41,73 @@ pub(super) async fn handle(
         requested.extend(scatter::find(&image, name, index));
         shard.world.yield_after(count).await;
     }
-    let measured = measure(shard).await;
-    let mut by_topic: BTreeMap<&str, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
-    for (count, (id, bytes)) in measured.into_iter().enumerate() {
+    let active =
+        shard.on(ShardId(0), |it: Rc<Shard>| async move { it.view.moves.active.borrow().clone() });
+    let (own_id, active) = (shard.node.broker_id, active.await.unwrap_or_default());
+    let mut listed =
+        vec![BTreeMap::<&str, Vec<DescribeLogDirsPartition>>::new(); shard.node.directories.len()];
+    for (count, (id, bytes, offsets)) in
+        measure(shard, !active.is_empty()).await.into_iter().enumerate()
+    {
         shard.world.yield_after(count).await;
-        let Some(name) = name_of(&image, id) else { continue };
+        let Some((name, current)) = name_of(&image, id).zip(shard.assigned_directory(&image, id))
+        else {
+            continue;
+        };
         if body.topics.is_some() && !requested.contains(&id) {
             continue;
         }
-        by_topic.entry(name).or_default().push(DescribeLogDirsPartition {
-            partition_index: id.index.get(),
-            partition_size: i64::try_from(bytes).unwrap_or(i64::MAX),
-            offset_lag: 0,
-            is_future_key: false,
-        });
+        let mut add = |directory: usize, bytes: u64, offset_lag| {
+            listed[directory].entry(name).or_default().push(DescribeLogDirsPartition {
+                partition_index: id.index.get(),
+                partition_size: i64::try_from(bytes).unwrap_or(i64::MAX),
+                offset_lag,
+                is_future_key: directory != current,
+            });
+        };
+        add(current, bytes, 0);
+        let wanted = image
+            .requested_directory(own_id, id)
+            .and_then(|to| shard.node.directories.iter().position(|it| *it == to));
+        let future = active
+            .get(&id)
+            .filter(|it| it.0 != current)
+            .map(|it| (it.0, it.1.min(bytes)))
+            .or(wanted.zip(Some(0)));
+        if let Some((directory, copied)) = future.filter(|it| it.0 != current) {
+            // Files are copied, so the lag is an estimate.
+            add(
+                directory,
+                copied,
+                (offsets as f64 * (bytes - copied) as f64 / bytes.max(1) as f64) as i64,
+            );
+        }
     }
-    let space = shard.world.disk().space(&shard.config.dir).await;
-    let space =
-        space.inspect_err(|error| tracing::warn!(%error, "cannot query the free disk space")).ok();
-    let directory = shard.config.dir.to_string_lossy();
-    let fenced = shard.store.fenced().is_some();
-    let result = DescribeLogDirsResult {
-        error_code: if fenced { ErrorCode::KafkaStorageError } else { ErrorCode::None },
-        log_dir: &directory,
-        topics: by_topic
-            .into_iter()
-            .map(|(name, partitions)| DescribeLogDirsTopic { name, partitions })
-            .collect(),
-        total_bytes: space
-            .as_ref()
-            .and_then(|it| it.total_bytes.try_into().ok())
-            .filter(|it| *it > 0)
-            .unwrap_or(-1),
-        usable_bytes: space.and_then(|it| it.free_bytes.try_into().ok()).unwrap_or(-1),
-        is_cordoned: image.is_cordoned(shard.node.broker_id),
-    };
+    let paths = Vec::from_iter(shard.config.log_dirs().iter().map(|it| it.to_string_lossy()));
+    let results = paths.iter().zip(listed).zip(disk::statuses(shard).await).map(
+        |((path, topics), (status, _))| {
+            let known = |bytes: u64| {
+                i64::try_from(bytes).ok().filter(|_| status.space.total_bytes > 0).unwrap_or(-1)
+            };
+            DescribeLogDirsResult {
+                error_code: if status.state == DiskState::Failed {
+                    ErrorCode::KafkaStorageError
+                } else {
+                    ErrorCode::None
+                },
+                log_dir: path,
+                topics: topics
+                    .into_iter()
+                    .map(|(name, partitions)| DescribeLogDirsTopic { name, partitions })
+                    .collect(),
+                total_bytes: known(status.space.total_bytes),
+                usable_bytes: known(status.space.free_bytes),
+                is_cordoned: image.is_directory_cordoned(own_id, path),
+            }
+        },
+    );
     request.encode_response(&DescribeLogDirsResponse {
-        results: vec![result],
+        results: results.collect(),
         ..DescribeLogDirsResponse::default()
     })
 }
@@ -85,17 +116,30 @@ fn name_of(image: &Image, id: TopicPartition) -> Option<&str> {
     image.topic(id.topic).map(|topic| topic.name.as_ref())
 }
 
-/// Returns the size of every replica of this broker, sorted by id. Stopped shards are skipped.
-async fn measure(shard: &Rc<Shard>) -> Vec<(TopicPartition, u64)> {
+/// Returns the bytes and the number of offsets of every replica of this broker, sorted by id.
+/// Stopped shards are skipped.
+async fn measure(shard: &Rc<Shard>, has_moves: bool) -> Vec<(TopicPartition, u64, i64)> {
     let mut measured = Vec::new();
-    for owner in ShardId::all(shard.count()) {
+    // A replica may move to a shard that has been visited already.
+    for owner in (0..1 + usize::from(has_moves)).flat_map(|_| ShardId::all(shard.count())) {
         let sizes = shard.on(owner, move |target_shard: Rc<Shard>| async move {
-            let logs = target_shard.store.logs().into_iter();
-            let owned = logs.filter(|it| target_shard.view.owner(it.partition()) == Some(owner));
-            target_shard.world.collect(owned.map(|it| (it.partition(), it.size_bytes()))).await
+            let logs =
+                target_shard.store.logs().into_iter().chain(target_shard.store.detached_logs());
+            let owned = logs.filter(|it| target_shard.view.owner(it.partition()).is_some());
+            target_shard
+                .world
+                .collect(owned.map(|it| {
+                    (
+                        it.partition(),
+                        it.size_bytes(),
+                        it.log_end_offset().get() - it.log_start_offset().get(),
+                    )
+                }))
+                .await
         });
         measured.extend(sizes.await.unwrap_or_default());
     }
     measured.sort_unstable();
+    measured.dedup_by_key(|it| it.0);
     measured
 }

@@ -110,7 +110,11 @@ impl<'a> Page<'a> {
                 isr_nodes: brokers::ids(&partition.in_sync),
                 eligible_leader_replicas: Some(brokers::ids(&partition.eligible)),
                 last_known_elr: Some(Vec::new()),
-                offline_replicas: brokers::offline(self.image, partition),
+                offline_replicas: brokers::offline(
+                    self.image,
+                    protocol::TopicPartition { topic: topic.id, index },
+                    partition,
+                ),
             })
             .collect();
         let end = first + partitions.len();

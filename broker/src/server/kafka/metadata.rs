@@ -204,7 +204,11 @@ impl TopicDescriber<'_> {
             leader_epoch: partition.leader_epoch.get(),
             replica_nodes: brokers::ids(&partition.replicas),
             isr_nodes: brokers::ids(&partition.in_sync),
-            offline_replicas: brokers::offline(image, partition),
+            offline_replicas: brokers::offline(
+                image,
+                protocol::TopicPartition { topic: topic.id, index },
+                partition,
+            ),
         });
         MetadataResponseTopic {
             name: Some(&topic.name),

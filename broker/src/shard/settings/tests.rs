@@ -28,6 +28,7 @@ fn configured(settings: &[(&str, &str)]) -> BrokerConfig {
         rack: Some("r1".to_owned()),
         shards: 1,
         storage_shards: None,
+        log_dirs: Vec::new(),
         io: None,
         memory_bytes: 0,
         journal_bytes: 0,

@@ -63,7 +63,7 @@ Examples:
 pub(crate) struct CommonArgs {
     /// Print one JSON object.
     #[arg(long)]
-    json: bool,
+    pub(super) json: bool,
     #[command(flatten)]
     pub(super) cluster: ClusterArgs,
 }

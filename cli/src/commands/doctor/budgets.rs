@@ -45,8 +45,9 @@ fn advise(page: &str) -> Option<String> {
     let value = |name| metric(page, name).map(|it| it.0 as u64).filter(|it| *it > 0);
     let (iops, bytes_per_second) =
         (value("corelog_device_iops_limit"), value("corelog_device_bandwidth_limit_bytes"));
+    let disks = page.lines().filter(|it| it.starts_with("corelog_device_iops_limit")).count();
     let (advised, used) = (
-        storage_shards_for(DeviceLimits { iops, bytes_per_second })?,
+        disks * storage_shards_for(DeviceLimits { iops, bytes_per_second })?,
         value("corelog_storage_shards")?,
     );
     (used > advised as u64).then(|| {

@@ -133,6 +133,7 @@ fn disk_problems_make_the_cluster_unhealthy() {
         reason: (state != "healthy").then(|| "details".to_owned()),
         free_bytes: 1,
         total_bytes: 100,
+        directories: Vec::new(),
     };
     let mut health = ClusterHealth::new(report(&[1, 2, 3], &[1, 2, 3]), &[1, 2, 3]);
     health.add_disk(1, disk("healthy", true));

@@ -7,6 +7,9 @@ use protocol::kafka::add_raft_voter::{AddRaftVoterRequest, VoterListener};
 use protocol::kafka::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
+use protocol::kafka::alter_replica_log_dirs::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
+};
 use protocol::kafka::describe_log_dirs::DescribeLogDirsRequest;
 use protocol::kafka::describe_quorum::{DescribeQuorumRequest, QuorumPartition, QuorumTopic};
 use protocol::kafka::elect_leaders::{ElectLeadersRequest, TopicPartitions};
@@ -16,6 +19,7 @@ use protocol::kafka::unregister_broker::UnregisterBrokerRequest;
 
 use super::super::ClientError;
 use super::{KafkaConnection, Reply, check_error_code};
+use crate::admin::log_dirs::{LogDir, LogDirReplica};
 use crate::admin::placement::{NamedPartition, PartitionReassignment, QuorumMember};
 
 /// The topic name that DescribeQuorum uses for the metadata log.
@@ -79,20 +83,47 @@ impl KafkaConnection {
         check_error_code(body.error_code, body.error_message)
     }
 
-    /// Returns the size in bytes of every replica on this broker.
-    pub(crate) async fn log_bytes(&self) -> Result<Vec<(NamedPartition, u64)>, ClientError> {
+    pub(crate) async fn describe_log_dirs(&self) -> Result<Vec<LogDir>, ClientError> {
         let reply = self.shared.call(&DescribeLogDirsRequest { topics: None }).await?;
         let body = self.shared.read(&reply, Reply::body)?;
         check_error_code(body.error_code, None)?;
-        let topics = body.results.iter().flat_map(|directory| &directory.topics);
-        Ok(topics
-            .flat_map(|topic| {
-                topic.partitions.iter().map(|partition| {
-                    let key = (topic.name.to_owned(), partition.partition_index);
-                    (key, u64::try_from(partition.partition_size).unwrap_or(0))
+        let directories = body.results.iter().map(|directory| {
+            let replicas = directory.topics.iter().flat_map(|topic| {
+                topic.partitions.iter().map(|it| LogDirReplica {
+                    topic: topic.name.to_owned(),
+                    partition: it.partition_index,
+                    bytes: it.partition_size.try_into().unwrap_or(0),
+                    is_future: it.is_future_key,
                 })
-            })
-            .collect())
+            });
+            LogDir {
+                path: directory.log_dir.to_owned(),
+                is_offline: directory.error_code.is_error(),
+                is_cordoned: directory.is_cordoned,
+                total_bytes: directory.total_bytes.try_into().ok(),
+                free_bytes: directory.usable_bytes.try_into().ok(),
+                replicas: replicas.collect(),
+            }
+        });
+        Ok(directories.collect())
+    }
+
+    pub(crate) async fn alter_replica_log_dirs(
+        &self,
+        path: &str,
+        replicas: &[NamedPartition],
+    ) -> Result<(), ClientError> {
+        let topics = replicas.chunk_by(|a, b| a.0 == b.0).map(|all| AlterReplicaLogDirTopic {
+            name: &all[0].0,
+            partitions: all.iter().map(|it| it.1).collect(),
+        });
+        let dirs = vec![AlterReplicaLogDir { path, topics: topics.collect() }];
+        let reply = self.shared.call(&AlterReplicaLogDirsRequest { dirs }).await?;
+        let body = self.shared.read(&reply, Reply::body)?;
+        body.results
+            .iter()
+            .flat_map(|it| &it.partitions)
+            .try_for_each(|it| check_error_code(it.error_code, None))
     }
 
     /// Lists the reassignments in progress.

@@ -29,11 +29,12 @@ fn an_operator_overrides_a_plan_and_the_state_survives_a_snapshot() {
         cluster.image = planned.clone();
         cluster.run(command);
         assert_eq!(
-            cluster.controller.balance(&mut vec![action.clone()], &planned, &cluster.image),
+            cluster.controller.balance(&mut vec![action.clone()], &[], &planned, &cluster.image),
             []
         );
     }
-    let records = cluster.controller.balance(&mut vec![action], &cluster.image, &cluster.image);
+    let records =
+        cluster.controller.balance(&mut vec![action], &[], &cluster.image, &cluster.image);
     cluster.image.apply_all(&records).unwrap();
     assert!(cluster.image.balancer().move_of(partition).is_some());
     let decoded = Vec::from_iter(
@@ -72,4 +73,20 @@ fn a_recovery_waits_for_a_newer_broker_but_neither_waits_for_nor_trusts_a_lost_o
         *cluster.image.partition(partition.topic, partition.index).unwrap().replicas,
         [1, 4].map(broker)
     );
+}
+
+#[test]
+fn a_later_recovery_forgets_the_lost_brokers_and_waits_for_one_with_data() {
+    let (mut cluster, _) = upgraded();
+    for (generation, lost) in [(1, &[broker(3)][..]), (2, &[])] {
+        let (version, records) = first_image(&cluster.image, generation, lost).unwrap();
+        cluster.image = Image::restore(version, &records).unwrap();
+    }
+    assert!(cluster.image.balancer().lost.is_empty());
+    for (id, epoch) in [(1, 0), (2, 5)] {
+        assert!(cluster.image.balancer().awaits_survivor);
+        let broker = BrokerRecord { epoch, ..registration(id) };
+        cluster.run(Command::RegisterBroker(Registration { broker, lost: Lost::Nothing }));
+    }
+    assert!(!cluster.image.balancer().awaits_survivor);
 }

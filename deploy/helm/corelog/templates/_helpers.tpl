@@ -131,6 +131,9 @@ securityContext:
   capabilities: {drop: [ALL]}
 volumeMounts:
   - {name: data, mountPath: /var/lib/corelog}
+  {{- range $index, $_ := .node.extraVolumes }}
+  - {name: data-{{ add1 $index }}, mountPath: /var/lib/corelog-{{ add1 $index }}}
+  {{- end }}
   {{- if .config }}
   - {name: config, mountPath: {{ .configDir }}, readOnly: true}
   {{- end }}
@@ -141,11 +144,13 @@ volumeMounts:
 
 {{- define "corelog.claims" -}}
 volumeClaimTemplates:
-  - metadata: {name: data}
+  {{- range $index, $_ := prepend (default list .node.extraVolumes) .node.storage }}
+  - metadata: {name: data{{ if $index }}-{{ $index }}{{ end }}}
     spec:
       accessModes: [ReadWriteOnce]
-      resources: {requests: {storage: {{ .node.storage.size }}}}
-      {{- with .node.storage.className }}
+      resources: {requests: {storage: {{ .size }}}}
+      {{- with .className }}
       storageClassName: {{ quote . }}
       {{- end }}
+  {{- end }}
 {{- end }}

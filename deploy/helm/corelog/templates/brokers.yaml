@@ -96,6 +96,9 @@ spec:
             {{- if $broker.registry }}
             - --registry=0.0.0.0:8081
             {{- end }}
+            {{- with $broker.extraVolumes }}
+            - --log-dirs=/var/lib/corelog{{ range $index, $_ := . }},/var/lib/corelog-{{ add1 $index }}{{ end }}
+            {{- end }}
             {{- with $broker.args }}
             {{- toYaml . | nindent 12 }}
             {{- end }}

@@ -7,11 +7,12 @@ use super::super::{
 };
 use super::{DecodeError, Field, Fields, decode, encode, structs, variants};
 use crate::balancer::{BalancerCommand, BalancerMove, BalancerRecord, LoadReport, ReplicaLoad};
+use crate::directories::{DirectoryCommand, DirectoryRecord, LogDirectory};
 use crate::record::{BoundaryKind, BrokerRecord, DeferredMarker, LogBoundary, MemberKey};
 use crate::remote::TieringCommand;
 
 /// The highest command kind.
-const NEWEST: u8 = 53;
+const NEWEST: u8 = 54;
 
 impl Command {
     /// Appends the encoded command to `out`.
@@ -70,6 +71,22 @@ variants! { Command:
     51 Balancer(command);
     52 RecoverReplicas(broker, partitions);
     53 RecoverBroker(broker);
+    54 Directory(broker, epoch, command);
+}
+
+variants! { DirectoryCommand:
+    1 Report(directories);
+    2 Found(logs);
+    3 Request(replicas);
+    4 BeginMove(partition, leader_epoch);
+    5 CommitMove(partition, leader_epoch, directory);
+    6 Recover(directories);
+}
+
+variants! { DirectoryRecord:
+    1 Listed(broker, directories);
+    2 Assigned(broker, partition, directory, has_moved);
+    3 Requested(broker, partition, directory);
 }
 
 variants! { BalancerCommand:
@@ -86,6 +103,7 @@ variants! { BalancerRecord:
     4 Pinned(partition, is_pinned);
     5 Move(partition, details);
     6 Lost(broker, is_lost);
+    7 AwaitsSurvivor(awaits);
 }
 
 variants! { TieringCommand:
@@ -139,6 +157,7 @@ variants! { Lost:
 }
 
 structs! {
+    LogDirectory { id, path, state, free_bytes, total_bytes, replicas_max, registration }
     BalancerMove { goal, reason, bytes, started_ms }
     LoadReport { broker, capacity_bytes, other_bytes, replicas }
     ReplicaLoad { partition, leader_epoch, bytes, traffic_bytes }

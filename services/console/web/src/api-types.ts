@@ -38,7 +38,7 @@ export type ApiSummary = {
 };
 
 export type BalancerStatus = {
-  balancer: any;
+  balancer: any | null;
 };
 
 export type BrokerList = {

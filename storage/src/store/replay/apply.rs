@@ -264,31 +264,21 @@ impl Replay {
         self.outcome.shorter.extend(kept.map(|kept| (log, kept)));
     }
 
-    /// Replays an `Adopt` journal entry, which replaces a log's whole state.
+    /// Replays an `Adopt` journal entry, which replaces the whole state of a flushed log.
     fn adopt(&mut self, state: LogState, at: GroupContext) {
         if self.is_reflected(state.id, at) {
             return;
         }
         let Some(log) = self.log(state.id) else {
-            // An unused id means that the log's `Create` entry was in a damaged journal group.
+            // With an unused id, the log comes from another store, or its `Create` entry was in a
+            // damaged journal group.
             if self.is_unused(state.id) || mutation::on(Bug::DeletedLogRevived) {
                 self.add_log(state);
             }
             return;
         };
         debug_assert_eq!(log.partition(), state.partition, "a log id changed its partition");
-        let world = self.inner.world.clone();
-        log.with_tails(|tails| {
-            tails.retain(|tail| state.segment(tail.base).is_some());
-            for tail in tails.iter_mut() {
-                let length = state.segment(tail.base).map_or(0, |it| it.length);
-                if tail.append_at > length {
-                    tail.truncate(&world, length, |_, _| {});
-                    tail.pad();
-                }
-            }
-        });
-        self.holes.adopted(&state);
+        self.forget_replayed_data(&log, state.end);
         log.with_state_mut(|it| *it = state);
     }
 

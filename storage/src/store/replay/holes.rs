@@ -66,17 +66,6 @@ impl Holes {
         });
     }
 
-    /// Handles an `Adopt` journal entry: discards the missing byte ranges beyond the new state's
-    /// end.
-    pub(super) fn adopted(&mut self, state: &LogState) {
-        self.next.insert(state.id, state.end);
-        if let Some(holes) = self.holes.get_mut(&state.id) {
-            holes.retain(|hole| {
-                state.segment(hole.segment).is_some_and(|it| hole.positions.end <= it.length)
-            });
-        }
-    }
-
     /// Handles a `Truncate` journal entry for offset `end`. All remaining data was in segment
     /// files, so no bytes are missing.
     pub(super) fn truncated(&mut self, log: u32, end: i64) {

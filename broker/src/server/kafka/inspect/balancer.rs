@@ -42,7 +42,10 @@ pub(super) async fn alter(
 ) -> Result<(), CommandError> {
     authorizer.check(Operation::Alter, ResourceType::Cluster, CLUSTER)?;
     let (what, command) = match change {
-        AlterBalancer::Pause { cancel } => ("pause".to_owned(), BalancerCommand::Pause { cancel }),
+        AlterBalancer::Pause { cancel } => (
+            if cancel { "pause and cancel" } else { "pause" }.to_owned(),
+            BalancerCommand::Pause { cancel },
+        ),
         AlterBalancer::Resume => ("resume".to_owned(), BalancerCommand::Resume),
         AlterBalancer::Maintenance { broker, duration_ms } => {
             let invalid =

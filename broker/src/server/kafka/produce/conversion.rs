@@ -62,7 +62,9 @@ pub(super) async fn convert_request(
     }
     if copied_until > 0 {
         converted.extend_from_slice(&frame[copied_until..]);
-        shard.wait_for_capacity().await;
+        if shard.delays_producers() {
+            shard.wait_for_capacity().await;
+        }
         // The log may keep this buffer, and would not account for spare capacity.
         request.frame = converted.into_boxed_slice().into();
     }

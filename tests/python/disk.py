@@ -7,22 +7,34 @@ import fcntl
 import os
 import struct
 import subprocess
+import sys
 
-from report import until
+from launcher import until
 
-SIZE_BYTES = 8 << 30
 # From the kernel's include/uapi/linux/ext4.h.
 EXT4_IOC_SHUTDOWN, EXT4_GOING_FLAGS_NOLOGFLUSH = 0x8004587D, 2
+
+
+def enter_mount_namespace():
+    """Runs the calling script again in a mount namespace of its own, unless it is in one."""
+    if "CORELOG_MOUNT_NAMESPACE" not in os.environ:
+        os.environ.update(CORELOG_MOUNT_NAMESPACE="1", PATH=f"{os.environ['PATH']}:/usr/sbin:/sbin")
+        os.execvp("unshare", ["unshare", "--mount", sys.executable, *sys.argv])
 
 
 class Disk:
     """A new file system at `mount_point`, in a sparse image file next to it."""
 
-    def __init__(self, mount_point):
+    def __init__(self, mount_point, size_bytes=8 << 30):
         self.mount_point, self.image = mount_point, mount_point.with_suffix(".ext4")
         mount_point.mkdir()
+        self.format(size_bytes)
+
+    def format(self, size_bytes):
+        """Mounts an empty file system."""
+        self.image.unlink(missing_ok=True)
         with open(self.image, "wb") as image:
-            image.truncate(SIZE_BYTES)
+            image.truncate(size_bytes)
         subprocess.run(["mkfs.ext4", "-q", self.image], check=True)
         self.mount()
 
