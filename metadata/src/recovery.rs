@@ -156,10 +156,7 @@ pub fn first_image(
         });
     }
     if image.formats() >= formats::BALANCER {
-        // With an object store, empty brokers are the regular way to recover from the loss of all
-        // disks.
-        let awaits = image.store_claim().is_none()
-            && image.brokers().any(|it| !lost_brokers.contains(&it.broker));
+        let awaits = image.brokers().any(|it| !lost_brokers.contains(&it.broker));
         records.push(Record::Balancer(BalancerRecord::AwaitsSurvivor(awaits)));
         records.extend(
             lost_brokers.iter().map(|it| Record::Balancer(BalancerRecord::Lost(*it, true))),

@@ -288,7 +288,7 @@ fn start_fails_on_unknown_or_invalid_settings() {
         ("no-size", "memory = \"much\"\n", "much"),
         ("no-io", "io = \"kqueue\"\n", "kqueue"),
         ("no-address", "kafka = \"nowhere\"\n", "nowhere"),
-        ("elsewhere", "[defaults]\n\"log.dirs\" = \"/a,/b\"\n", "'dir'"),
+        ("elsewhere", "[defaults]\n\"log.dirs\" = \"/a,/b\"\n", "'log-dirs'"),
         ("no-setting", "[defaults]\n\"log.retension.ms\" = 5\n", "log.retension.ms"),
     ];
     for (name, config, hint) in rows {

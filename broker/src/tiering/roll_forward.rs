@@ -12,12 +12,14 @@ use metadata::config::{REMOTE_STORAGE_ENABLE, TopicConfig, is_set};
 use metadata::control::Command;
 use metadata::image::ConfigMap;
 use metadata::recovery::awaits_log_ends;
+use metadata::remote::backup::CLUSTERS_DIRECTORY;
 use metadata::remote::checkpoint::{Checkpoint, CheckpointKey, newest_of_cluster};
 use metadata::remote::objects::Namespace;
 use metadata::remote::{RemoteLog, RestoredPartition, RestoredTopic, TieringCommand};
 use metadata::{Image, Topic, topic_name};
 use protocol::mutation::{self, Bug};
-use protocol::{LeaderEpoch, TopicId, TopicPartition};
+use protocol::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
+use runtime::TaskClass;
 
 use super::error::TieringError;
 use super::{CHECK_INTERVAL, checkpoint, has_manifests, ownership};
@@ -36,6 +38,7 @@ fn is_waiting(topic: &Topic) -> bool {
 /// Runs once after each start. A quorum recovery restarts the broker.
 pub(super) async fn run(shard: Rc<Shard>) {
     let tiering = &shard.tiering;
+    shard.world.spawn(TaskClass::Background, await_newer_brokers(Rc::clone(&shard)));
     while !shard.is_stopping() && shard.view.image().topics().any(|it| is_waiting(it)) {
         let Err(error) = roll_forward(&shard).await else { break };
         tiering.count(|it| it.failures += 1);
@@ -49,6 +52,34 @@ pub(super) async fn run(shard: Rc<Shard>) {
     }
     tiering.backup_error.take();
     tiering.is_rolled_forward.set(true);
+}
+
+/// While only empty brokers have started, the backups in the store are the only evidence of brokers
+/// that joined after the recovered metadata was saved. Those may have the newest records.
+async fn await_newer_brokers(shard: Rc<Shard>) {
+    let directory = format!("{CLUSTERS_DIRECTORY}/{}", shard.node.cluster_id);
+    let broker_of =
+        |key: &str| BrokerId::new(key.strip_suffix(".backup")?.rsplit('/').next()?.parse().ok()?);
+    let mut reported = Vec::new();
+    while !shard.is_stopping() && shard.view.image().balancer().awaits_survivor {
+        let mut objects = Vec::new();
+        // `run` reports a store that cannot be read.
+        if shard.tiering.for_each(&directory, |it| objects.push(it)).await.is_ok() {
+            let image = shard.view.image();
+            let brokers = objects.iter().filter_map(|it| broker_of(&it.key));
+            let missing = brokers
+                .filter(|it| image.broker(*it).is_none() && !image.balancer().lost.contains(it));
+            let missing = Vec::from_iter(missing.map(BrokerId::get));
+            if missing.is_empty() && (!objects.is_empty() || image.store_claim().is_some()) {
+                let _retried =
+                    shard.decide(Command::Tiering(TieringCommand::RecoverWithoutDisks)).await;
+            } else if missing != reported {
+                tracing::warn!(brokers = ?missing, "the object store has backups of brokers that the recovered metadata lacks; start them, or repeat the recovery with them in --lost-brokers");
+                reported = missing;
+            }
+        }
+        shard.world.sleep(CHECK_INTERVAL).await;
+    }
 }
 
 async fn roll_forward(shard: &Rc<Shard>) -> Result<(), TieringError> {

@@ -50,6 +50,9 @@ Examples:
     ReplaceDir {
         /// The directory, with the new disk mounted.
         dir: PathBuf,
+        /// Print the result as JSON.
+        #[arg(long)]
+        json: bool,
     },
 }
 
@@ -93,13 +96,13 @@ pub(crate) fn run(command: &LogCommand) -> Result<ExitCode, CliError> {
                 ExitCode::from(CANNOT_CHECK)
             }
         },
-        LogCommand::ReplaceDir { dir } => {
+        LogCommand::ReplaceDir { dir, json } => {
             declare_replacement(dir)?;
-            writeln!(
-                out,
-                "{} replaces the lost directory when the broker next starts; check with findmnt -T that it is on the new disk",
-                dir.display()
-            )
+            let dir = dir.to_string_lossy();
+            match json {
+                true => writeln!(out, "{}", serde_json::json!({ "replacement": dir })),
+                false => writeln!(out, "{dir} replaces the lost directory when the broker next starts; check with findmnt -T that it is on the new disk"),
+            }
             .map_err(CliError::Stdout)?;
             ExitCode::SUCCESS
         }

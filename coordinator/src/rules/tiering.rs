@@ -3,6 +3,7 @@
 //! Only the current leader can change a remote log. A new leader applies the metadata in order, so
 //! its image already lists every segment of its predecessors when it starts leading.
 
+use metadata::balancer::BalancerRecord;
 use metadata::config::{REMOTE_STORAGE_ENABLE, check_tiering, is_set};
 use metadata::image::ConfigMap;
 use metadata::record::{PartitionRecord, Record, Resource};
@@ -34,6 +35,10 @@ impl Draft<'_> {
                 if self.image.store_claim() == expected {
                     self.add_record(Record::StoreClaimed(claim));
                 }
+                Ok(())
+            }
+            TieringCommand::RecoverWithoutDisks => {
+                self.add_record(Record::Balancer(BalancerRecord::AwaitsSurvivor(false)));
                 Ok(())
             }
             TieringCommand::RollForward(topic) => self.roll_forward(&topic, now_ms),

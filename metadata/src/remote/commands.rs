@@ -36,6 +36,9 @@ pub enum TieringCommand {
     RollForward(RestoredTopic),
     /// Check whether a topic can be restored, without changing anything.
     ValidateRestore(RestoredTopic),
+    /// After a quorum recovery, let empty brokers become leaders, because the store has no backup
+    /// of a broker that the metadata lacks.
+    RecoverWithoutDisks,
 }
 
 /// A topic of a lost cluster, to be created with its old id.

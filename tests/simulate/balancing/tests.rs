@@ -31,8 +31,7 @@ fn play(
     partitions: i32,
     test: impl AsyncFnOnce(Scenario) + 'static,
 ) {
-    let mut machines =
-        Machines::new(&Sim::new(std::env::var("SEED").map_or(1, |it| it.parse().unwrap())), 1);
+    let mut machines = Machines::new(&Sim::new(1), 1);
     machines.racks = racks;
     play_on(machines, brokers, partitions, test);
 }
@@ -190,13 +189,7 @@ fn three_brokers_under_skewed_load_become_six() {
                 [2 * sum(&|it| it.replicas.contains(&id)), 6 * sum(&|it| it.leader == Some(id))];
             assert!(
                 shares.iter().all(|it| it.abs_diff(total) <= total / 10),
-                "{id}: {shares:?} of {total}: {:?} {:?}",
-                Vec::from_iter(partitions.iter().map(|it| (
-                    size(it.index),
-                    it.leader.unwrap(),
-                    &it.replicas
-                ))),
-                it.until("", |_| true).await
+                "{id}: {shares:?} of {total}"
             );
         }
         it.check_records().await;

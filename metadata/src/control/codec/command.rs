@@ -112,6 +112,7 @@ variants! { TieringCommand:
     3 Claim(expected, claim);
     4 RollForward(topic);
     5 ValidateRestore(topic);
+    6 RecoverWithoutDisks;
 }
 
 variants! { BoundaryKind:
