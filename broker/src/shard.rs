@@ -213,6 +213,8 @@ pub(crate) struct DataLoss {
     /// Whether anything was lost. If so, the store's contents are not used to decide what to clean
     /// up.
     pub(crate) is_any: bool,
+    /// Whether an earlier start found a loss in the directory, and ended before it reported that.
+    pub(crate) is_unreported: bool,
     /// Logs that may be missing their last records or still contain truncated ones. Other affected
     /// logs track their own loss.
     pub(crate) doubtful: BTreeSet<TopicPartition>,
@@ -229,8 +231,9 @@ impl DataLoss {
         report: &RecoveryReport,
         logs: impl IntoIterator<Item = TopicPartition>,
     ) {
-        self.is_any |= !report.lost.is_empty() || report.lost_groups.is_some();
-        if report.lost_groups.is_some() {
+        let has_lost_groups = self.is_unreported || report.lost_groups.is_some();
+        self.is_any |= has_lost_groups || !report.lost.is_empty();
+        if has_lost_groups {
             self.doubtful.extend(logs);
             self.with_gaps.extend(report.lost.iter().map(|it| it.partition));
         }

@@ -50,7 +50,9 @@ pub fn awaits_log_ends(partition: &Partition) -> bool {
 pub fn missing_brokers(image: &Image) -> impl Iterator<Item = BrokerId> {
     let current = generation(image.version().get());
     let is_missing = move |it: &&BrokerRecord| {
-        let is_absent = it.state == BrokerState::Fenced && generation(it.served) < current;
+        // A starting broker reports its directories before their logs.
+        let is_absent = it.state == BrokerState::Fenced
+            && (generation(it.served) < current || it.served < it.epoch);
         image.formats() >= formats::BALANCER
             && (is_absent || image.has_offline_directory(it.broker))
     };

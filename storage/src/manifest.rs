@@ -106,6 +106,10 @@ pub async fn make_durable_dir(world: &World, dir: &Path) -> Result<(), OpenError
 }
 
 impl DataDir {
+    /// An empty file that recovery creates in a broker's directory when a journal has lost groups.
+    /// The journal shows that only once, so the broker removes the file after it has reported it.
+    pub const UNREPORTED_LOSS_FILE: &str = "unreported-loss";
+
     /// The directory's path.
     pub fn path(&self) -> &Path {
         &self.dir

@@ -217,6 +217,8 @@ async fn apply_shard_count(
     let (shards, to) =
         (config.shards_of(index).count() as u32, config.storage_shards_of(index) as u32);
     let storage_shards = if to < shards { to } else { 0 };
+    let marker = directory.path().join(DataDir::UNREPORTED_LOSS_FILE);
+    let is_unreported = world.disk().exists(marker).await.map_err(|error| error.to_string())?;
     let before = directory.manifest.shards;
     // Both numbers reach the disk with the same write of the manifest.
     let storage_before = std::mem::replace(&mut directory.manifest.storage_shards, storage_shards);
@@ -231,7 +233,7 @@ async fn apply_shard_count(
             format!("cannot redistribute its logs from {from} to {to} shards: {error}")
         })?
     };
-    Ok((directory, loss))
+    Ok((directory, DataLoss { is_unreported, ..loss }))
 }
 
 /// Redistributes the logs over the configured number of shards.

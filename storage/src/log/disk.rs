@@ -508,7 +508,11 @@ impl StoreInner {
         };
         let options = OpenOptions { create: false, write: true, synchronous: false };
         let truncations = log.truncations();
-        let file = self.disk.open(path, options).await?;
+        let file = self.disk.open(path, options).await;
+        if file.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+            self.check_mounted().await?;
+        }
+        let file = file?;
         if log.segment_name(name.base) != Some(name) || log.truncations() != truncations {
             // Do not cache the handle: a later read would mistake this file for the file of the
             // segment that replaces it.

@@ -145,6 +145,20 @@ pub(crate) async fn recover(
     report_ending(&chain, &scan, report);
     let is_wiped = report_wiped_files(&inner, &scan, report);
     let damaged = !chain.gaps.is_empty() || replayed.damaged || is_wiped;
+    if report.lost_groups.is_some() && manifest.registration > 0 {
+        let (root, options) =
+            (&inner.paths.root, OpenOptions { create: true, write: true, synchronous: false });
+        let marked = async {
+            inner
+                .disk
+                .open(root.join(crate::DataDir::UNREPORTED_LOSS_FILE), options)
+                .await?
+                .close()
+                .await?;
+            inner.disk.sync_dir(root).await
+        };
+        marked.await.map_err(io_error("write to", root))?;
+    }
     restore_ring(&inner, &chain, &scan, damaged);
     for &slot in &replayed.unsynced {
         let file = inner.journal.ring.borrow().files.get(slot as usize).cloned().flatten();
@@ -178,8 +192,8 @@ async fn load_start(
     let disk = world.disk();
     let path = paths.superblock();
     if !disk.exists(&path).await.map_err(io_error("check for", &path))? {
-        // All journals of a later journal set are created before the manifest refers to that set.
-        let is_later = manifest.journal_set > 0;
+        // All journals are created before the manifest refers to a later set or to a registration.
+        let is_later = manifest.journal_set > 0 || manifest.registration > 0;
         let found = has_history(world, paths).await.map_err(io_error("inspect", &paths.shard))?;
         if is_later || found {
             return Err(OpenError::Journal("the superblock is missing"));

@@ -150,6 +150,7 @@ impl StoreInner {
         let dir = self.paths.partition(log.partition());
         if !log.has_dir() {
             self.disk.create_dir_all(&dir).await?;
+            self.check_mounted().await?;
             log.set_dir_exists();
         }
         if mutation::on(Bug::DirectoryNotSynced) {
@@ -160,6 +161,17 @@ impl StoreInner {
             dirs_to_sync.push(self.paths.topics.clone());
         }
         Ok(dirs_to_sync)
+    }
+
+    /// Fences the store if its path no longer leads to its disk. A file that seems to be missing
+    /// is then intact, and a directory that was just created is on another disk.
+    pub(crate) async fn check_mounted(&self) -> io::Result<()> {
+        if self.disk.exists(self.paths.root.join("manifest")).await? {
+            return Ok(());
+        }
+        let error = || io::Error::other("it was unmounted or deleted while in use");
+        self.fence("use the directory", error());
+        Err(error())
     }
 
     /// Prepares a segment for direct writes, in a separate task.
@@ -223,6 +235,7 @@ impl StoreInner {
             {
                 tracing::error!(path = %path.display(), "a segment or index file is missing; recreating it empty");
                 self.disk.create_dir_all(self.paths.partition(log.partition())).await?;
+                self.check_mounted().await?;
                 let options = OpenOptions { create: true, ..options };
                 Ok((self.disk.open(&path, options).await?, true))
             }

@@ -169,6 +169,7 @@ impl StoreInner {
         }
         let dirs = fresh.iter().map(|log| self.paths.partition(log.partition())).collect();
         self.disk.create_dirs_all(dirs).await?;
+        self.check_mounted().await?;
         for log in fresh {
             log.set_dir_exists();
         }

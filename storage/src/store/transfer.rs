@@ -197,7 +197,8 @@ impl Store {
         inner.transfers.borrow_mut().insert(partition, log.clone());
         let _directory = log.use_directory();
         self.durable(inner.queue_entry(&log, &Entry::Adopt { record: &record_of(&log) })).await?;
-        inner.disk.create_dir_all(inner.paths.partition(partition)).await.map_err(io_error)
+        inner.disk.create_dir_all(inner.paths.partition(partition)).await.map_err(io_error)?;
+        inner.check_mounted().await.map_err(io_error)
     }
 
     /// Reads a part of a log's file.

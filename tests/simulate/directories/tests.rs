@@ -311,3 +311,62 @@ fn a_recovery_waits_for_a_newer_disk_that_is_not_configured() {
         it.check_records().await;
     });
 }
+
+#[test]
+fn a_disk_that_was_replaced_does_not_replace_its_successor() {
+    play(3, async |it| {
+        let (held, former) = (it.held(2).await, it.swap(2, Some(replacement(2))).await);
+        it.until_all("in sync", |it| it.in_sync.len() == 3).await;
+        it.swap(2, Some(former)).await;
+        it.sleep(10).await;
+        assert_eq!(it.out_of_sync().await, held);
+    });
+}
+
+#[test]
+fn a_disk_that_vanishes_after_a_move_keeps_its_records() {
+    play(3, async |it| {
+        it.drop_other_replicas().await;
+        let index = it.held(1).await.pop_first().unwrap();
+        it.request(index, 2).await;
+        it.until_in(index, 2).await;
+        let disk = it.disk(2);
+        it.root().mount(DIRS[2], None);
+        let read = it.world.timeout(Duration::from_secs(2), it.check_records()).await;
+        assert!(read.is_err(), "the records are on the disk that has vanished");
+        it.swap(2, Some(disk.kill())).await;
+        it.check_records().await;
+    });
+}
+
+#[test]
+fn a_damaged_or_missing_journal_is_reported_although_a_start_was_interrupted() {
+    for is_missing in [false, true] {
+        play(3, async move |it| {
+            let held = it.held(2).await;
+            for id in [3, 2, 1] {
+                it.kill(id);
+                it.sleep(10).await;
+            }
+            let machine = ClusterNode::Broker(1).machine();
+            let files = it.machines.sim.world(machine).disk();
+            for ring in it.disk(2).files().iter().filter(|it| it.ends_with("ring-0")) {
+                match is_missing {
+                    true => files.remove_dir_all(ring.parent().unwrap()).await.unwrap(),
+                    false => it
+                        .disk(2)
+                        .plant(ring, &vec![0; it.machines.ring_file_bytes as usize])
+                        .unwrap(),
+                }
+            }
+            for is_isolated in [true, false] {
+                it.machines.sim.isolate(machine, is_isolated);
+                it.kill(1);
+                it.start(1);
+                it.sleep(10).await;
+            }
+            let offline = it.partitions().await.into_iter().filter(|it| it.leader.is_none());
+            assert_eq!(BTreeSet::from_iter(offline.map(|it| it.index)), held);
+        });
+    }
+}

@@ -5,8 +5,10 @@ use std::rc::Rc;
 use metadata::Image;
 use metadata::control::{Command, Lost, Registration, Reply};
 use metadata::directories::DirectoryCommand;
-use metadata::record::BrokerRecord;
+use metadata::record::{BrokerRecord, DiskState};
+use metadata::recovery::generation;
 use protocol::{ErrorCode, Offset, formats};
+use storage::DataDir;
 
 use super::tail::MetadataTail;
 use super::{ControllerLink, RETRY_BACKOFF};
@@ -73,6 +75,10 @@ impl ControllerLink {
         // From now on, a directory with an earlier registration is an older copy.
         self.report_directories(shard, tail).await?;
         for (dir, (status, _)) in shard.config.log_dirs().iter().zip(disk::statuses(shard).await) {
+            let (files, marker) = (shard.world.disk(), dir.join(DataDir::UNREPORTED_LOSS_FILE));
+            if status.state != DiskState::Failed && files.remove_file(marker).await.is_ok() {
+                let _reported_again = files.sync_dir(dir).await;
+            }
             if shard.node.had_several_directories && status.state.is_writable() {
                 let _usually_absent =
                     shard.world.disk().remove_file(dir.join(REPLACEMENT_FILE)).await;
@@ -87,7 +93,7 @@ impl ControllerLink {
         Ok(logs_on_disk)
     }
 
-    /// An outdated list of the directories can make an empty mount point pass for a new disk.
+    /// Keeps an empty mount point, or a disk that was replaced earlier, from passing for a new disk.
     async fn reject_undeclared_replacements(&self, shard: &Rc<Shard>, image: &Image) {
         let Some(known) = image.broker(self.record.broker) else { return };
         if known.directory != self.record.directory {
@@ -96,11 +102,19 @@ impl ControllerLink {
             );
         }
         for (index, dir) in shard.config.log_dirs().iter().enumerate() {
-            if self.persisted.by_directory[index].get() == 0
+            let used_in = self.persisted.by_directory[index].get();
+            // After a recovery or a restore, the metadata may be the outdated one.
+            let is_former = used_in <= known.epoch
+                && generation(used_in) == generation(image.version().get())
+                && image
+                    .directories(known.broker)
+                    .iter()
+                    .all(|it| it.id != shard.node.directories[index]);
+            if (used_in == 0 || is_former)
                 && disk::unconfigured(shard, image).any(|it| dir == &it.path)
                 && !shard.world.disk().exists(dir.join(REPLACEMENT_FILE)).await.unwrap_or(false)
             {
-                let reason = "it is new, and another disk belongs there; mount that, or else empty the directory and run 'corelog log replace-dir'; then restart the broker";
+                let reason = "another disk belongs there; mount that, or else empty the directory and run 'corelog log replace-dir'; then restart the broker";
                 super::disk::fence_directory(shard, index, reason.to_owned()).await;
             }
         }
