@@ -47,7 +47,12 @@ pub(super) async fn run(shard: Rc<Shard>, partition: Rc<Partition>, limits: Rc<L
         }
         note(&shard, partition.id, Activity::Upload, &outcome);
         match outcome {
-            Ok(false) | Err(TieringError::Access(_)) => break,
+            Ok(false) => break,
+            // The check before the index can fail after the data was written.
+            Err(TieringError::Access(_)) => {
+                progress.is_upload_clean.set(false);
+                break;
+            }
             Ok(true) => {
                 backoff = RETRY_BACKOFF.start;
                 progress.lagging_since.set(Some(shard.world.now()));

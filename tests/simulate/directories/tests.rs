@@ -364,6 +364,8 @@ fn a_damaged_or_missing_journal_is_reported_although_a_start_was_interrupted() {
                 it.kill(1);
                 it.start(1);
                 it.sleep(10).await;
+                let is_marked = it.disk(2).files().iter().any(|it| it.ends_with("unreported-loss"));
+                assert_eq!(is_marked, is_isolated && !is_missing);
             }
             let offline = it.partitions().await.into_iter().filter(|it| it.leader.is_none());
             assert_eq!(BTreeSet::from_iter(offline.map(|it| it.index)), held);

@@ -224,14 +224,6 @@ fn failed_requests_leave_no_holes_and_in_the_end_no_orphans() {
             it.objects.set_faults(ObjectFaults::default());
             let segments = it.settle().await.remote_segments as usize;
             it.assert_complete(0).await;
-            it.world.sleep(TIMEOUT).await;
-            eprintln!(
-                "DBG {seed} {segments} {:?} {:#?}",
-                it.status().await,
-                it.objects.with_objects(|o| Vec::from_iter(
-                    o.keys().filter(|k| k.starts_with("topics/")).cloned()
-                ))
-            );
             it.eventually("no orphans", async || it.segment_keys().len() == 2 * segments).await;
         });
     }
