@@ -260,7 +260,8 @@ pub struct PartitionStatus {
     /// The number of offsets that the source deleted before they were copied.
     #[serde(skip_serializing_if = "is_default")]
     pub skipped_records: i64,
-    /// The producer id and first offset of the transactions that the promotion aborted; at most 100.
+    /// The producer id and first offset of the transactions that the promotion aborted; at most
+    /// 100.
     #[serde(skip_serializing_if = "is_default")]
     pub aborted_transactions: Vec<(i64, i64)>,
 }

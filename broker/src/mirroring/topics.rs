@@ -353,7 +353,8 @@ async fn watch(context: &LinkContext) -> Result<(), LinkError> {
         let events = Vec::from_iter(led.iter().zip(ends).filter_map(
             |((id, own_epoch, promoted_ms, source), end)| {
                 let ((epoch, end), stored) = (end.ok()?, image.links().partition(*id)?);
-                // After a failback has begun, the source is a mirror, and its records come from here.
+                // After a failback has begun, the source is a mirror, and its records come from
+                // here.
                 let is_copy = epoch < source.leader_epoch
                     && !(0..stored.promotion.as_ref()?.epoch.get()).contains(&epoch);
                 let is_new = Some(end) > stored.progress.source_end

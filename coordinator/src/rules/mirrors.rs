@@ -202,7 +202,8 @@ impl Draft<'_> {
         for (id, partition) in ids(topic) {
             let (mut state, mut epoch) = (self.mirror_partition(id), next(partition.leader_epoch));
             if self.image.topic(id.topic).is_some() {
-                // The epochs of a source with one broker follow the clock, also while no link reads them.
+                // The epochs of a source with one broker follow the clock, also while no link reads
+                // them.
                 epoch = epoch.max(raised(
                     epoch.max(state.progress.source_epoch).max(clock_epoch(self.now_ms)),
                 ));

@@ -179,7 +179,8 @@ pub fn convert_stored(
         if outer.is_append_time {
             batch.set_log_append_time();
         }
-        // A wrapper has the offset of its last message. In format 1 the others are relative (KIP-31).
+        // A wrapper has the offset of its last message. In format 1 the others are relative
+        // (KIP-31).
         let base = crate::Offset::new(outer.offset.saturating_sub(last_delta.into()));
         batch.set_offset_and_epoch(base.ok_or(MessageSetError::Offsets)?, epoch).build(out)?;
         Ok(())

@@ -93,7 +93,8 @@ impl ControllerLink {
         Ok(logs_on_disk)
     }
 
-    /// Keeps an empty mount point, or a disk that was replaced earlier, from passing for a new disk.
+    /// Keeps an empty mount point, or a disk that was replaced earlier, from passing for a new
+    /// disk.
     async fn reject_undeclared_replacements(&self, shard: &Rc<Shard>, image: &Image) {
         let Some(known) = image.broker(self.record.broker) else { return };
         if known.directory != self.record.directory {

@@ -161,7 +161,8 @@ impl KafkaConnection {
                     ..Default::default()
                 }
             };
-            // In the caller's order, which decides which partitions get the bytes of a full response.
+            // In the caller's order, which decides which partitions get the bytes of a full
+            // response.
             let mut topics = Vec::from_iter(grouped.topics.values());
             topics.sort_unstable_by_key(|it| it.1[0]);
             let topics = topics.into_iter().map(|(topic, indexes)| FetchTopic {
