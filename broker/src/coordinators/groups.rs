@@ -35,7 +35,6 @@ mod load;
 mod members;
 mod memory;
 mod migration;
-pub(crate) mod mirrored;
 mod offset_requests;
 mod offsets;
 mod positions;

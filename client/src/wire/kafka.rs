@@ -15,7 +15,6 @@ mod placement;
 mod quotas;
 pub(super) mod raw;
 mod shares;
-pub(super) mod source;
 mod streams;
 mod tiering;
 mod transactions;

@@ -4,7 +4,6 @@
 //! Every value has exactly one encoding.
 
 mod command;
-mod links;
 mod reply;
 #[cfg(test)]
 mod tests;

@@ -104,7 +104,6 @@ impl Changes {
             | Record::RemoteManifestAdded { .. }
             | Record::RemoteLogCleared { .. }
             | Record::StoreClaimed(_)
-            | Record::Link(_)
             | Record::Balancer(_)
             | Record::Directory(_)
             | Record::RemoteLogAdvanced { .. }

@@ -13,7 +13,6 @@ const MARKER_COMMANDS_MAX: u64 = 4;
 const RENAME_COMMANDS_MAX: u64 = 8;
 /// How many may change a remote log, of which each partition may send one at the same time.
 const TIERING_COMMANDS_MAX: u64 = 16;
-const LINK_COMMANDS_MAX: u64 = 4;
 
 pub(super) struct CommandLimits {
     all: Semaphore,
@@ -22,7 +21,6 @@ pub(super) struct CommandLimits {
     tiering: Semaphore,
     /// Any client that may describe the cluster can request the status.
     balancer_status: Semaphore,
-    links: Semaphore,
 }
 
 impl CommandLimits {
@@ -33,7 +31,6 @@ impl CommandLimits {
             renames: Semaphore::new(RENAME_COMMANDS_MAX),
             tiering: Semaphore::new(TIERING_COMMANDS_MAX),
             balancer_status: Semaphore::new(1),
-            links: Semaphore::new(LINK_COMMANDS_MAX),
         }
     }
 
@@ -44,7 +41,6 @@ impl CommandLimits {
                 Some(self.markers.acquire(1).await)
             }
             Command::DescribeBalancer(_) => Some(self.balancer_status.acquire(1).await),
-            Command::Link(..) => Some(self.links.acquire(1).await),
             Command::SetRenameOffset(..) => Some(self.renames.acquire(1).await),
             Command::ChangeRemoteLog(_)
             | Command::Tiering(

@@ -340,7 +340,6 @@ mod tests {
             commit_ms,
             expire_ms,
             topic_id: None,
-            is_mirrored: false,
             last_commit: 0,
         }
     }

@@ -65,7 +65,7 @@ pub(crate) async fn commit(
     let group = commit.group.clone();
     with_coordinator(shard, &group, move |owner_shard, context: Rc<GroupPartition>| {
         // Queue outside the future, so that commits are processed in arrival order.
-        let queued = queue(&owner_shard, &context, *commit, false);
+        let queued = queue(&owner_shard, &context, *commit);
         async move {
             let Some((done, throttle_time)) = queued? else { return Ok(Duration::ZERO) };
             done.await.map_err(|_closed| ErrorCode::NotCoordinator)??;
@@ -82,11 +82,10 @@ pub(crate) async fn commit(
 
 type CommitReceiver = runtime::sync::OneshotReceiver<Result<(), ErrorCode>>;
 
-pub(super) fn queue(
+fn queue(
     shard: &Shard,
     context: &GroupPartition,
     commit: CommitOffsets,
-    is_mirrored: bool,
 ) -> Result<Option<(CommitReceiver, Duration)>, ErrorCode> {
     if let Some(group) = context.machine.groups.borrow().get(commit.group.as_str()) {
         if matches!(group.kind, GroupKind::Share(_)) {
@@ -94,9 +93,7 @@ pub(super) fn queue(
         }
         check_not_deleting(group)?;
     }
-    if is_mirrored {
-        ensure_group(shard, context, &commit.group)?;
-    } else if commit.transaction.is_some() {
+    if commit.transaction.is_some() {
         check_transactional(shard, context, &commit)?;
     } else {
         validate_commit(shard, context, &commit)?;
@@ -126,7 +123,6 @@ pub(super) fn queue(
                 commit_ms,
                 expire_ms,
                 topic_id: Some(topic_id),
-                is_mirrored,
                 last_commit: 0,
             };
             let key = GroupKey::Offset { group: id, topic: &topic, partition };
@@ -139,7 +135,6 @@ pub(super) fn queue(
             changes.push(((Rc::clone(&topic), partition), one));
         }
     }
-    records.is_mirrored = is_mirrored;
     if records.is_empty() {
         return Ok(None);
     }
@@ -251,9 +246,7 @@ fn validate_commit(
         Ok(allowed) => allowed,
         // A standalone consumer may commit offsets to a group that does not exist yet.
         Err(_none) if generation < 0 => ensure_group(shard, context, id),
-        Err(none) if commit.supports_member_epochs => {
-            Err(super::mirrored::unknown_group_code(shard, none))
-        }
+        Err(none) if commit.supports_member_epochs => Err(none),
         Err(_none) => Err(ErrorCode::IllegalGeneration),
     }
 }
@@ -305,9 +298,7 @@ pub(crate) async fn fetch(
         let unstable: BTreeSet<(&str, i32)> =
             unstable.map(|(topic, index)| (&**topic, *index)).collect();
         let to_entry = |topic: &str, index: i32, found: Option<&OffsetAndMetadata>| {
-            if unstable.contains(&(topic, index))
-                || fetch.require_stable && super::mirrored::awaits_last_copy(&image, topic, found)
-            {
+            if unstable.contains(&(topic, index)) {
                 return (index, Err(ErrorCode::UnstableOffsetCommit));
             }
             (index, Ok(found.cloned()))

@@ -231,10 +231,6 @@ export type LatencySummary = {
   enabled: boolean;
 };
 
-export type LinkList = {
-  links: any[];
-};
-
 export type MemberRow = {
   client_id: string;
   host: string;
