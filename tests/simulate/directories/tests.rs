@@ -359,14 +359,22 @@ fn a_damaged_or_missing_journal_is_reported_although_a_start_was_interrupted() {
                         .unwrap(),
                 }
             }
-            for is_isolated in [true, false] {
-                it.machines.sim.isolate(machine, is_isolated);
-                it.kill(1);
-                it.start(1);
-                it.sleep(10).await;
-                let is_marked = it.disk(2).files().iter().any(|it| it.ends_with("unreported-loss"));
-                assert_eq!(is_marked, is_isolated && !is_missing);
+            let is_marked = || it.disk(2).files().iter().any(|it| it.ends_with("unreported-loss"));
+            // A broker opens its directories only after it has reached a coordinator, so it is
+            // isolated once recovery has found the damage.
+            it.start(1);
+            let deadline = it.world.now() + Duration::from_secs(5);
+            while !is_marked() && it.world.now() < deadline {
+                it.world.sleep(Duration::from_micros(500)).await;
             }
+            it.machines.sim.isolate(machine, true);
+            it.sleep(10).await;
+            assert_eq!(is_marked(), !is_missing);
+            it.kill(1);
+            it.machines.sim.isolate(machine, false);
+            it.start(1);
+            it.sleep(10).await;
+            assert!(!is_marked());
             let offline = it.partitions().await.into_iter().filter(|it| it.leader.is_none());
             assert_eq!(BTreeSet::from_iter(offline.map(|it| it.index)), held);
         });
