@@ -11,9 +11,9 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use super::cpu::{Core, PauseReason};
 use super::{NodeId, SimStall, World, apart, salt};
-use crate::Nanos;
 use crate::random::Rng;
 use crate::recorder::{Purpose, Span, TaskTag};
+use crate::{Map, Nanos};
 
 /// Number of polls without virtual time advancing after which a livelock is reported.
 const POLLS_AT_ONCE_MAX: u64 = 2_000_000;
@@ -21,7 +21,9 @@ const POLLS_AT_ONCE_MAX: u64 = 2_000_000;
 const FIRST: u64 = 0;
 
 pub(crate) struct Executor {
-    tasks: RefCell<BTreeMap<u64, Task>>,
+    /// Spawning is part of the instruction counts. In a B-tree, its cost would depend on the number
+    /// of other tasks.
+    tasks: RefCell<Map<u64, Task>>,
     ready: Arc<Ready>,
     timers: RefCell<BTreeMap<(Nanos, u64), Waker>>,
     now: Cell<Nanos>,
@@ -153,8 +155,9 @@ impl Executor {
         self.paused.borrow_mut().remove(&node);
         let dropped: Vec<Task> = {
             let mut tasks = self.tasks.borrow_mut();
-            let doomed: Vec<u64> =
+            let mut doomed: Vec<u64> =
                 tasks.iter().filter(|(_, task)| task.node == node).map(|(&id, _)| id).collect();
+            doomed.sort_unstable();
             doomed.iter().filter_map(|id| tasks.remove(id)).collect()
         };
         // Drop outside the borrow, because destructors may spawn or wake tasks.
@@ -200,7 +203,8 @@ impl Executor {
             }
         };
         let left = std::mem::take(&mut *self.tasks.borrow_mut());
-        drop(left);
+        // Destructors run in the order in which the tasks were spawned.
+        drop(BTreeMap::from_iter(left));
         self.ready.take_into(&mut ready);
         outcome
     }
@@ -269,10 +273,12 @@ impl Executor {
 
     fn names(&self, wanted: impl Fn(u64) -> bool) -> Vec<String> {
         let tasks = self.tasks.borrow();
-        let named = tasks.iter().filter(|(id, _)| wanted(**id)).map(|(_, task)| {
-            let (file, line) = (task.spawned.file(), task.spawned.line());
-            format!("node {} {file}:{line}", task.node.0)
-        });
+        let named = BTreeMap::from_iter(&*tasks).into_iter().filter(|(id, _)| wanted(**id)).map(
+            |(_, task)| {
+                let (file, line) = (task.spawned.file(), task.spawned.line());
+                format!("node {} {file}:{line}", task.node.0)
+            },
+        );
         let first = wanted(FIRST).then(|| "the first task".to_owned());
         first.into_iter().chain(named).collect()
     }
