@@ -52,6 +52,7 @@ mod cluster {
     pub(crate) mod shard_assignment;
 }
 
+mod mirroring;
 mod tiering;
 
 /// State machines stored in partitions of internal topics: Kafka's group, share and transaction

@@ -63,6 +63,18 @@ struct Limits {
     large_snapshots: Semaphore,
 }
 
+/// Checks that no other cluster uses this cluster's object store, if it has one. Object keys hold
+/// topic ids, which a mirror shares with its source.
+///
+/// # Errors
+/// Another cluster uses the store, or the store cannot be read.
+pub(crate) async fn check_unshared_store(shard: &Shard) -> Result<(), String> {
+    match shard.config.object_storage {
+        Some(_) => ownership::check_unshared(shard).await.map_err(|error| error.to_string()),
+        None => Ok(()),
+    }
+}
+
 /// Starts a shard's tasks.
 pub(crate) fn start(shard: &Rc<Shard>) {
     let (world, has_store) = (&shard.world, shard.config.object_storage.is_some());

@@ -16,6 +16,7 @@ mod commands {
     pub(crate) mod group;
     pub(crate) mod health;
     pub(crate) mod latency;
+    pub(crate) mod link;
     pub(crate) mod log;
     pub(crate) mod manual;
     pub(crate) mod produce;
@@ -88,6 +89,7 @@ use crate::commands::doctor::{self, DoctorArgs};
 use crate::commands::group::{self, GroupCommand};
 use crate::commands::health::{self, HealthArgs};
 use crate::commands::latency::{self, LatencyArgs};
+use crate::commands::link::{self, LinkCommand};
 use crate::commands::log::{self, LogCommand};
 use crate::commands::manual::{self, CompletionsArgs, ManArgs};
 use crate::commands::produce::{self, ProduceArgs};
@@ -187,6 +189,9 @@ enum Command {
     /// Restore a lost cluster from its object store, and find missing or orphaned objects.
     #[command(subcommand, arg_required_else_help = true)]
     Tier(TierCommand),
+    /// Mirror the topics of another cluster with the same offsets, and promote the mirrors.
+    #[command(subcommand, arg_required_else_help = true)]
+    Link(Box<LinkCommand>),
     /// Generate load and measure throughput and latency.
     #[command(subcommand, arg_required_else_help = true)]
     Bench(BenchCommand),
@@ -247,6 +252,7 @@ fn run(command: Command) -> Result<ExitCode, CliError> {
         Command::Schema(args) => return schema::run(args, out),
         Command::Produce(args) => produce::run(&args)?,
         Command::Consume(args) => consume::run(&args)?,
+        Command::Link(command) => link::run(&command, out)?,
         Command::Tier(command) => return tier::run(&command, out),
         Command::Log(command) => return log::run(&command),
         Command::Bench(command) => bench::run(command, out)?,

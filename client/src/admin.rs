@@ -14,6 +14,7 @@ pub(crate) mod groups;
 pub(crate) mod health;
 mod inspect;
 pub(crate) mod lag;
+pub(crate) mod links;
 pub(crate) mod log_dirs;
 pub(crate) mod model;
 pub(crate) mod offset_reset;

@@ -64,6 +64,8 @@ pub(crate) struct FetchedPart {
     pub(crate) error: ErrorCode,
     /// The high watermark or, with `read_committed`, the last stable offset.
     pub(crate) readable_end: i64,
+    /// The log start offset, or -1 if it was not sent.
+    pub(crate) log_start: i64,
     /// Aborted transactions whose records must be skipped.
     pub(crate) aborted: Vec<AbortedTransaction>,
     /// Record batches; the last one may be truncated.
@@ -97,6 +99,8 @@ pub(crate) const MAX_TIMESTAMP: i64 = -3;
 /// The ListOffsets result for one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct OffsetResult {
+    /// The leader epoch that belongs to the offset, or -1.
+    pub(crate) leader_epoch: i32,
     pub(crate) error: ErrorCode,
     /// -1 if no record is at or after the requested timestamp.
     pub(crate) offset: i64,

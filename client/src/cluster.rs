@@ -201,6 +201,15 @@ impl Cluster {
         self.0.topics.borrow_mut().remove(name);
     }
 
+    /// Drops the cached topics, and the connections to addresses that are no longer in use.
+    pub(crate) fn shrink(&self) {
+        self.0.topics.borrow_mut().clear();
+        let mut used =
+            Vec::from_iter(self.0.view.borrow().brokers.iter().map(crate::Broker::address));
+        used.extend_from_slice(&self.0.config.bootstrap);
+        self.0.peers.borrow_mut().retain(|address, _| used.contains(address));
+    }
+
     /// Fetches the metadata of several topics in one request.
     pub(crate) async fn named_topics(&self, names: &[&str]) -> Result<Metadata, ClientError> {
         self.fetch_metadata(TopicSelection::Named { names, auto_create: false }).await

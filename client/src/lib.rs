@@ -59,6 +59,7 @@ pub use admin::health::{ClusterHealth, ClusterNode, HealthProblem, Severity};
 pub use admin::lag::diagnosis::{LAG_WINDOW, LagCause, LagFinding, diagnose_lag};
 pub use admin::lag::sample::LagSample;
 pub use admin::lag::{OldestUnread, PartitionLag, Retention};
+pub use admin::links::PromotionOptions;
 pub use admin::log_dirs::{LogDir, LogDirReplica};
 pub use admin::offset_reset::{OffsetChange, OffsetResetPlan, ResetTarget};
 pub use admin::quotas::ClientQuota;
@@ -94,4 +95,7 @@ pub use security::tls::Trust;
 pub use share::{AcknowledgeType, AcquiredRecords, ShareConfig, ShareConsumer};
 pub use transaction::GroupMetadata;
 pub use view::{Broker, ClusterView, PartitionView, TopicView};
-pub use wire::{BatchConnection, PendingResponse, RawConnection, RawResponse};
+pub use wire::{
+    BatchConnection, PendingResponse, RawConnection, RawResponse, Source, SourceConnection,
+    SourceFetch, SourceMetadata, SourceOffset, SourcePartition,
+};

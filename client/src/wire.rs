@@ -25,6 +25,9 @@ use runtime::World;
 
 pub use self::batches::BatchConnection;
 pub use self::kafka::raw::{PendingResponse, RawConnection, RawResponse};
+pub use self::kafka::source::{
+    Source, SourceConnection, SourceFetch, SourceMetadata, SourceOffset, SourcePartition,
+};
 pub(crate) use self::topics::ConfigResource;
 use self::transactions::KeyType;
 use crate::accumulator::ProducerIdAndEpoch;

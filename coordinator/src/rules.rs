@@ -26,6 +26,8 @@ mod elect;
 mod features;
 mod in_sync;
 mod leader_and_isr;
+mod links;
+mod mirrors;
 mod partitions;
 mod placement;
 mod producer_ids;
@@ -192,6 +194,7 @@ impl Controller {
                 draft.change_directories(broker, epoch, command);
                 Reply::Noted
             }
+            Command::Link(name, command) => Reply::Link(draft.change_link(&name, command)),
             Command::RecoverBroker(broker) => {
                 draft.recover_broker(broker);
                 Reply::Noted

@@ -223,6 +223,43 @@ groups:
         annotations:
           summary: "The balancer of {{ $labels.cluster }} cannot reach its goal '{{ $labels.goal }}'."
           runbook_url: docs/user/runbooks/alerts.md#corelogrepairstalled
+  - name: corelog-links
+    rules:
+      - alert: CorelogMirrorStopped
+        expr: max by (cluster, link) (corelog_link_stopped_partitions) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Link {{ $labels.link }} of {{ $labels.cluster }} has stopped mirrors."
+          runbook_url: docs/user/runbooks/alerts.md#corelogmirrorstopped
+      - alert: CorelogLinkFailing
+        expr: max by (cluster, link) (corelog_link_failing_partitions) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Link {{ $labels.link }} of {{ $labels.cluster }} cannot copy some partitions."
+          runbook_url: docs/user/runbooks/alerts.md#coreloglinkfailing
+      - alert: CorelogLinkLagging
+        expr: max by (cluster, link) (corelog_link_lag_seconds) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Link {{ $labels.link }} of {{ $labels.cluster }} is more than a minute behind."
+          runbook_url: docs/user/runbooks/alerts.md#coreloglinklagging
+      - alert: CorelogLinkIncomplete
+        expr: max by (cluster, link) (corelog_link_obstacles) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Link {{ $labels.link }} of {{ $labels.cluster }} cannot copy some topics, ACLs or group offsets."
+          runbook_url: docs/user/runbooks/alerts.md#coreloglinkincomplete
+      - alert: CorelogSourceAheadOfPromotion
+        expr: max by (cluster, link) (corelog_link_lost_records) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Link {{ $labels.link }} of {{ $labels.cluster }} has a source with records that its promoted topics lack."
+          runbook_url: docs/user/runbooks/alerts.md#corelogsourceaheadofpromotion
   - name: corelog-certificates-and-limits
     rules:
       - alert: CorelogCertificateExpiring

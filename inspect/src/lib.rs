@@ -18,6 +18,7 @@ pub mod fetchers;
 pub mod groups;
 pub mod history;
 pub mod latency;
+pub mod links;
 pub mod shards;
 pub mod tiering;
 pub mod topics;

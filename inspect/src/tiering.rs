@@ -62,6 +62,8 @@ pub enum StoreProblem {
     Copy,
     /// Another cluster was restored from this one. The text is the key of the marker.
     Replaced(String),
+    /// The cluster has mirrors, and the cluster with this id uses the same store.
+    Shared(String),
 }
 
 impl std::fmt::Display for StoreProblem {
@@ -78,6 +80,7 @@ impl std::fmt::Display for StoreProblem {
             Self::Copy => f.write_str(
                 "another copy of this cluster, with newer metadata, uses or has used the object store",
             ),
+            Self::Shared(other) => write!(f, "cluster {other} uses the same object store URL, and linked clusters have equal topic ids; give each cluster its own bucket or prefix"),
             Self::Replaced(marker) => {
                 write!(f, "another cluster was restored from this cluster's objects ({marker})")
             }

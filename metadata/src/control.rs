@@ -154,6 +154,8 @@ pub enum Command {
     /// After a quorum recovery, register a broker that the recovered metadata lacks as fenced, so
     /// that the first elections wait for it.
     RecoverBroker(super::record::BrokerRecord),
+    /// Change the cluster link with this name, or its mirrors.
+    Link(String, crate::links::LinkCommand),
 }
 
 impl Command {
@@ -213,6 +215,8 @@ pub enum Mode {
 /// The reply to a [`Command`], with one result per item in request order.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Reply {
+    /// To [`Command::Link`]: the topics or ACLs that cannot be copied, each with the reason.
+    Link(Result<Vec<(String, String)>, CommandError>),
     /// The reply to [`Command::CreateTopics`].
     CreateTopics(Vec<Result<CreatedTopic, CommandError>>),
     /// The reply to [`Command::DeleteTopics`]: the id and name of each deleted topic.

@@ -10,6 +10,7 @@ use protocol::{BrokerId, TopicId};
 
 use crate::balancer::BalancerRecord;
 use crate::config::{ConfigKey, broker_key, group_key, topic_key};
+use crate::links::LinkRecord;
 use crate::record::PartitionRecord;
 use crate::{Image, Partition, Record, Resource};
 
@@ -173,6 +174,10 @@ pub fn administrative_events(before: &Image, after: &Image, records: &[Record]) 
                     if until.is_some() { "maintenance started" } else { "maintenance ended" };
                 event(message, None, format!("broker {id}"))
             }
+            Record::Link(record) => match link_event(after, record) {
+                Some(event) => event,
+                None => continue,
+            },
             Record::AclAdded(acl) => event("ACL added", None, acl.to_string()),
             Record::AclRemoved(acl) => event("ACL removed", None, acl.to_string()),
             Record::QuotaChanged { entity, key, value } => {
@@ -188,6 +193,24 @@ pub fn administrative_events(before: &Image, after: &Image, records: &[Record]) 
     // A password is stored once for each SCRAM mechanism.
     events.dedup();
     events
+}
+
+fn link_event(after: &Image, record: &LinkRecord) -> Option<Event> {
+    let (message, topic, change) = match record {
+        LinkRecord::Link(name, None) => ("link deleted", None, format!("link {name}")),
+        LinkRecord::Link(name, Some(it)) => (
+            "link set",
+            None,
+            format!("link {name}, source {}, paused {}", it.bootstrap, it.is_paused),
+        ),
+        LinkRecord::Mirror(id, it) if !it.link.is_empty() => (
+            "mirror set",
+            Some(after.topic(*id)?.name.to_string()),
+            format!("link {}, {:?}", it.link, it.state),
+        ),
+        _ => return None,
+    };
+    Some(Event { message, is_warning: false, topic, partitions: None, change })
 }
 
 /// A config value as it may appear in the log. An unknown config may be a secret.

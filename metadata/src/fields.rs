@@ -220,6 +220,16 @@ impl<T: Field> Field for Option<T> {
     }
 }
 
+impl<T: Field> Field for Box<T> {
+    fn put(&self, out: &mut Vec<u8>) {
+        (**self).put(out);
+    }
+
+    fn take(fields: &mut Fields<'_>, name: &'static str) -> Result<Self, DecodeError> {
+        fields.take(name).map(Self::new)
+    }
+}
+
 impl<T: Field> Field for Vec<T> {
     fn put(&self, out: &mut Vec<u8>) {
         put_count(out, self.len());

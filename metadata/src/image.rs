@@ -65,6 +65,7 @@ pub struct Image {
     recoveries: remote_logs::Recoveries,
     store_claim: Option<crate::remote::ownership::StoreClaim>,
     balancer: BalancerState,
+    links: crate::links::Links,
     pub(crate) directories: crate::directories::Directories,
     member_key: Option<MemberKey>,
     scram: Rc<ScramCredentials>,
@@ -260,6 +261,11 @@ impl Image {
     /// Returns the shared secret with which brokers authenticate each other, if one has been set.
     pub fn member_key(&self) -> Option<MemberKey> {
         self.member_key
+    }
+
+    /// Returns the cluster links and their mirrors.
+    pub fn links(&self) -> &crate::links::Links {
+        &self.links
     }
 
     /// Returns the balancer's state.

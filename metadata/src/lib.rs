@@ -14,6 +14,7 @@ pub mod directories;
 pub mod events;
 mod fields;
 pub mod image;
+pub mod links;
 pub mod log;
 pub mod quota;
 pub mod record;

@@ -224,6 +224,8 @@ pub enum Record {
     Balancer(crate::balancer::BalancerRecord),
     /// A change of a broker's log directories, or of a replica's directory.
     Directory(crate::directories::DirectoryRecord),
+    /// A cluster link or a mirror has changed.
+    Link(crate::links::LinkRecord),
     /// The objects of a deleted topic were deleted.
     RemoteLogsRemoved {
         /// The topic id.
@@ -283,6 +285,7 @@ impl Record {
             | Self::TopicRestored { .. }
             | Self::DiskStateChanged { .. } => formats::DISK_STATES,
             Self::Balancer(_) | Self::Directory(_) => formats::BALANCER,
+            Self::Link(_) => formats::LINKS,
             Self::ReplicaRemoved { .. } => formats::REMOVED_REPLICAS,
             Self::MarkerDeferred(_)
             | Self::LogBoundary(_)

@@ -42,6 +42,9 @@ pub const REMOTE_MANIFESTS: i16 = 6;
 /// From this level on, brokers report their load and the controller moves replicas by itself.
 pub const BALANCER: i16 = 7;
 
+/// From this level on, the metadata holds cluster links and mirrors.
+pub const LINKS: i16 = 7;
+
 /// The highest level that this release supports.
 pub const NEWEST: i16 = BALANCER;
 
@@ -73,7 +76,7 @@ pub const LEVELS: &[(i16, &str)] = &[
         BALANCER,
         "the controller rebuilds the replicas of lost brokers, relieves full disks and repairs \
          the rack spread by itself, unless balancer.mode is off; a broker can have several log \
-         directories",
+         directories; links mirror the topics of other clusters",
     ),
 ];
 

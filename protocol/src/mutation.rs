@@ -103,6 +103,24 @@ bugs! {
     TrimmedEpochsTrusted,
     /// Offset expiry deletes an offset while its new commit is being written.
     ExpiryErasesCommit,
+    /// A mirror does not compare its leader epochs with the source's.
+    MirrorEpochsNotCompared,
+    /// A mirror does not compare its last batch with the source's.
+    MirrorBatchNotCompared,
+    /// A mirror appends a batch whose leader epoch is not below its own.
+    MirrorEpochNotRaised,
+    /// A mirror continues although the source may have removed tombstones that it lacks.
+    MirrorStalenessIgnored,
+    /// Only the replicas in the ISR are truncated when a mirror is resynchronized.
+    MirrorTruncationMissed,
+    /// A promoted mirror leaves the source's transactions open.
+    MirrorTransactionsKept,
+    /// After a forced promotion, a producer's lost batches count as a sequence gap.
+    MirrorSequenceGapRejected,
+    /// A group's offset is copied although it is beyond the mirror's end.
+    MirrorOffsetNotCapped,
+    /// A copied group offset replaces one that a local client has committed.
+    MirrorOverwritesCommit,
     /// Every produced batch is copied once more. Only `ci/instructions` detects this.
     ExtraRecordCopy,
 }

@@ -26,6 +26,7 @@ pub mod transactions {
     pub mod transaction;
 }
 
+pub mod mirror;
 pub mod pattern;
 mod records;
 #[cfg(test)]
@@ -33,7 +34,7 @@ mod scenario;
 
 use runtime::Nanos;
 
-pub use records::{Key, Records, TOPIC_ID_HEADER};
+pub use records::{Key, MIRRORED_HEADER, Records, TOPIC_ID_HEADER};
 
 /// The current time on a shard, on both the monotonic clock and the wall clock.
 #[derive(Debug, Clone, Copy)]

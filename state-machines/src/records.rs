@@ -8,6 +8,9 @@ use protocol::wire::EncodeError;
 /// a field for it only from version 4 on, which lag monitors such as Burrow cannot read.
 pub const TOPIC_ID_HEADER: &[u8] = b"topic.id";
 
+/// The record header, without a value, of a group offset that a cluster link has copied.
+pub const MIRRORED_HEADER: &[u8] = b"mirrored";
+
 /// The key of a record in an internal topic.
 pub trait Key {
     /// Appends the encoded key to `into`.
@@ -34,6 +37,8 @@ pub struct Records {
     ends: Vec<(usize, Option<usize>)>,
     /// The records that have a [`TOPIC_ID_HEADER`], by ascending index.
     topic_ids: Vec<(usize, TopicId)>,
+    /// Whether those records also have a [`MIRRORED_HEADER`].
+    pub is_mirrored: bool,
 }
 
 impl Records {
@@ -43,6 +48,7 @@ impl Records {
             bytes: Vec::with_capacity(count * RECORD_BYTES_USUAL),
             ends: Vec::with_capacity(count),
             topic_ids: Vec::new(),
+            is_mirrored: false,
         }
     }
 

@@ -103,6 +103,8 @@ struct Shared {
     saved_high_watermark: Cell<i64>,
     /// See [`Log::ignore_sequences_below`].
     sequences_from: Cell<i64>,
+    /// See [`Log::allow_sequence_gaps_below`].
+    gaps_below: Cell<i64>,
     /// See [`Log::retain_after_epoch`].
     retained_after: Cell<Option<LeaderEpoch>>,
     on_durable: Notify,
@@ -157,6 +159,7 @@ impl Log {
             committed: Cell::new(None),
             saved_high_watermark: Cell::new(0),
             sequences_from: Cell::new(i64::MIN),
+            gaps_below: Cell::new(i64::MIN),
             retained_after: Cell::new(None),
             on_durable: Notify::new(),
             on_append: Notify::new(),

@@ -377,6 +377,66 @@ tests:
               runbook_url: docs/user/runbooks/alerts.md#corelogrepairstalled
   - interval: 1m
     input_series:
+      - {series: 'corelog_link_stopped_partitions{cluster="c",instance="b1",link="old"}', values: 0x30 1x500}
+    alert_rule_test:
+      - {alertname: CorelogMirrorStopped, eval_time: 30m}
+      - alertname: CorelogMirrorStopped
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: "c", link: "old"}
+            exp_annotations:
+              summary: "Link old of c has stopped mirrors."
+              runbook_url: docs/user/runbooks/alerts.md#corelogmirrorstopped
+  - interval: 1m
+    input_series:
+      - {series: 'corelog_link_failing_partitions{cluster="c",instance="b1",link="old"}', values: 0x30 1x500}
+    alert_rule_test:
+      - {alertname: CorelogLinkFailing, eval_time: 30m}
+      - alertname: CorelogLinkFailing
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: "c", link: "old"}
+            exp_annotations:
+              summary: "Link old of c cannot copy some partitions."
+              runbook_url: docs/user/runbooks/alerts.md#coreloglinkfailing
+  - interval: 1m
+    input_series:
+      - {series: 'corelog_link_lag_seconds{cluster="c",instance="b1",link="old"}', values: 60x30 61x500}
+    alert_rule_test:
+      - {alertname: CorelogLinkLagging, eval_time: 30m}
+      - alertname: CorelogLinkLagging
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: "c", link: "old"}
+            exp_annotations:
+              summary: "Link old of c is more than a minute behind."
+              runbook_url: docs/user/runbooks/alerts.md#coreloglinklagging
+  - interval: 1m
+    input_series:
+      - {series: 'corelog_link_obstacles{cluster="c",instance="b1",link="old"}', values: 0x30 1x500}
+    alert_rule_test:
+      - {alertname: CorelogLinkIncomplete, eval_time: 30m}
+      - alertname: CorelogLinkIncomplete
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: "c", link: "old"}
+            exp_annotations:
+              summary: "Link old of c cannot copy some topics, ACLs or group offsets."
+              runbook_url: docs/user/runbooks/alerts.md#coreloglinkincomplete
+  - interval: 1m
+    input_series:
+      - {series: 'corelog_link_lost_records{cluster="c",instance="b1",link="old"}', values: 0x30 1x500}
+    alert_rule_test:
+      - {alertname: CorelogSourceAheadOfPromotion, eval_time: 30m}
+      - alertname: CorelogSourceAheadOfPromotion
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: "c", link: "old"}
+            exp_annotations:
+              summary: "Link old of c has a source with records that its promoted topics lack."
+              runbook_url: docs/user/runbooks/alerts.md#corelogsourceaheadofpromotion
+  - interval: 1m
+    input_series:
       - {series: 'corelog_certificate_expiry_timestamp_seconds{cluster="c",instance="b1",listener="tls"}', values: 9000000x30 900000x500}
     alert_rule_test:
       - {alertname: CorelogCertificateExpiring, eval_time: 30m}

@@ -109,6 +109,8 @@ pub(crate) struct Machines {
     pub(crate) reports_offline: bool,
     /// Whether the brokers move replicas between their shards whatever the load is.
     pub(crate) moves_at_random: bool,
+    /// The only coordinator of a cluster that runs beside others.
+    pub(crate) only_coordinator: Option<u8>,
     /// The rack of each broker, one character each.
     pub(crate) racks: &'static str,
     /// Broker settings that replace the defaults.
@@ -140,6 +142,7 @@ impl Machines {
             ring_file_bytes: tiny().ring_file_bytes,
             settings: Vec::new(),
             racks: "",
+            only_coordinator: None,
             log_dirs: &["/data"],
             reports_offline: false,
             moves_at_random: false,
@@ -201,6 +204,10 @@ impl Machines {
             let outcome = match member {
                 ClusterNode::Coordinator(id) => {
                     let mut config = coordinator_config(id);
+                    if machines.only_coordinator.is_some() {
+                        config.quorum =
+                            Quorum::alone(id.into(), member.address(QUORUM).to_string());
+                    }
                     if machines.is_before_disk_states {
                         let level =
                             Record::FeatureLevel { name: FORMATS.into(), level: DISK_STATES - 1 };
@@ -214,6 +221,10 @@ impl Machines {
                     let count = machines.next_shards(id) + machines.log_dirs.len() - 1;
                     let shards = machines.sim.shards(member.machine(), count);
                     let mut config = broker_config(id, count);
+                    if let Some(id) = machines.only_coordinator {
+                        config.membership.coordinators =
+                            vec![ClusterNode::Coordinator(id).address(QUORUM).to_string()];
+                    }
                     config.log_dirs = machines.log_dirs.iter().map(Into::into).collect();
                     config.tuning.moves_at_random = machines.moves_at_random;
                     config.rack = machines.racks.chars().nth(usize::from(id) - 1).map(String::from);

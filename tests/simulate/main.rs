@@ -25,6 +25,7 @@ mod fetch_script;
 mod health;
 #[cfg(test)]
 mod latency;
+mod linking;
 #[cfg(test)]
 mod listings;
 mod load;
@@ -91,7 +92,8 @@ struct Options {
     #[arg(long)]
     seed: Option<u64>,
     /// Inject only the faults and actions whose name contains this text, such as "disk". With
-    /// "disaster", run only the schedules that lose and recover whole clusters.
+    /// "disaster", run only the schedules that lose and recover whole clusters. With "linking", run
+    /// only those with two linked clusters.
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     only: String,
     /// Instead of schedules, send this fixed request script to one broker, for instruction counting
@@ -147,8 +149,11 @@ fn main() -> ExitCode {
         fetch_script::play(chosen, &options.fetch, options.requests);
         return ExitCode::SUCCESS;
     }
-    let names =
-        FAULTS.iter().map(|it| it.2).chain(ACTIONS.iter().map(|it| it.2)).chain([disaster::NAME]);
+    let names = FAULTS
+        .iter()
+        .map(|it| it.2)
+        .chain(ACTIONS.iter().map(|it| it.2))
+        .chain([disaster::NAME, linking::NAME]);
     if !names.into_iter().any(|name| name.contains(&options.only)) {
         print_line(&format!("no fault has {:?} in its name", options.only));
         return ExitCode::FAILURE;

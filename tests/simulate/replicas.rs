@@ -55,7 +55,7 @@ fn id_of(topic: &TopicView, partition: &PartitionView) -> TopicPartition {
 }
 
 /// Recovers the stores on `disk`, and calls `visit` with each log.
-async fn recover(machines: &Machines, disk: SimDisk, mut visit: impl AsyncFnMut(Log)) {
+pub(crate) async fn recover(machines: &Machines, disk: SimDisk, mut visit: impl AsyncFnMut(Log)) {
     for dir in machines.log_dirs {
         recover_directory(&machines.sim, disk.at(dir.as_ref()), dir, &mut visit).await;
     }
@@ -169,7 +169,7 @@ pub(crate) async fn compare(
     }
 }
 
-async fn read(broker: i32, log: &Log) -> Replica {
+pub(crate) async fn read(broker: i32, log: &Log) -> Replica {
     let (start, end) = (log.log_start_offset(), log.log_end_offset());
     let (mut at, mut bytes) = (start, Vec::new());
     while at < end {

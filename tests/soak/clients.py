@@ -114,10 +114,10 @@ def text(data):
     return data and data.decode().rstrip()
 
 
-def read_to_end(partitions):
+def read_to_end(partitions, settings=None):
     """Returns each partition's committed records, and the last stable offset at which they end."""
     logs, ends = {it: [] for it in partitions}, {}
-    reader, deadline = consumer("final", {"enable.partition.eof": True}), time.monotonic() + TIMEOUT
+    reader, deadline = consumer("final", {"enable.partition.eof": True, **(settings or {})}), time.monotonic() + TIMEOUT
     reader.assign([TopicPartition(*it, OFFSET_BEGINNING) for it in partitions])
     try:
         while missing := logs.keys() - ends.keys():

@@ -361,6 +361,10 @@ impl Shard {
                 log.update_high_watermark(log.high_watermark());
             }
         }
+        if self.begin_mirror_truncation(&log, assignment) {
+            self.resign(topic, id);
+            return self.unfollow(id);
+        }
         match assignment.leader {
             Some(leader) if leader == own_id => {
                 self.unfollow(id);

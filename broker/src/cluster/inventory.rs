@@ -286,7 +286,9 @@ impl Shard {
         let logs = self.store.logs().into_iter().map(|log| LogInfo {
             owner: self.id,
             directory,
-            epoch: log.last_epoch().or(log.leader_epoch()),
+            epoch: log
+                .last_epoch()
+                .or(log.leader_epoch().filter(|_| log.log_end_offset() > Offset::ZERO)),
             partition: log.partition(),
             end: log.log_end_offset(),
             is_intact: !self.loss.doubtful.contains(&log.partition())

@@ -7,7 +7,11 @@ use protocol::ErrorCode;
 use crate::shard::Shard;
 
 /// Checks one config of a request.
-fn check_config(shard: &Shard, name: &str, value: Option<&str>) -> Result<(), CommandError> {
+pub(crate) fn check_config(
+    shard: &Shard,
+    name: &str,
+    value: Option<&str>,
+) -> Result<(), CommandError> {
     let enables = name == REMOTE_STORAGE_ENABLE
         && value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
     if !enables || shard.config.object_storage.is_some() {

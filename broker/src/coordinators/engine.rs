@@ -55,6 +55,8 @@ pub(crate) struct StoredRecord<'a> {
     pub(crate) value: Option<&'a [u8]>,
     /// See [`writer::TOPIC_ID_HEADER`].
     pub(crate) topic_id: Option<TopicId>,
+    /// Whether it has a [`state_machines::MIRRORED_HEADER`].
+    pub(crate) is_mirrored: bool,
 }
 
 /// The state stored in one partition of an internal topic, and the logic that updates it.

@@ -35,6 +35,7 @@ mod load;
 mod members;
 mod memory;
 mod migration;
+pub(crate) mod mirrored;
 mod offset_requests;
 mod offsets;
 mod positions;

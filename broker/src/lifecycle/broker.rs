@@ -537,6 +537,7 @@ impl Shard {
         self.world.spawn(TaskClass::Serve, IsrManager::run(Rc::clone(&self)));
         self.world.spawn(TaskClass::Serve, reachability::watch_leaders(Rc::clone(&self)));
         crate::tiering::start(&self);
+        crate::mirroring::start(&self);
         Ok(())
     }
 

@@ -30,7 +30,12 @@ pub(crate) enum OffsetSpec {
     LatestTiered,
     /// The first offset of a tiered partition that is not in the object store (KIP-1023).
     EarliestPendingUpload,
+    /// The high watermark of a mirror that is known to be a prefix of its source's log.
+    VerifiedEnd,
 }
+
+/// The ListOffsets timestamp with which brokers request [`OffsetSpec::VerifiedEnd`].
+pub(crate) const VERIFIED_END: i64 = -10_100;
 
 /// An offset with its timestamp and leader epoch. Each is -1 if unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,7 +79,8 @@ pub(crate) async fn look_up(
         OffsetAndTimestamp {
             offset,
             timestamp: -1,
-            epoch: written_in.unwrap_or(partition.epoch()).get(),
+            epoch: written_in
+                .map_or_else(|| partition.epoch_after(offset), protocol::LeaderEpoch::get),
         }
     };
     let spec = spec?;
@@ -97,8 +103,11 @@ pub(crate) async fn look_up(
     let local_start =
         || partition.log.log_start_offset().get().max(tiered::log_start(&shard, &partition.log));
     let found = match spec {
-        OffsetSpec::Latest => {
-            return Ok(OffsetAndTimestamp { epoch: partition.epoch().get(), ..at(end) });
+        OffsetSpec::VerifiedEnd if !partition.is_verified_mirror(&shard) => {
+            return Err(ErrorCode::OffsetNotAvailable);
+        }
+        OffsetSpec::Latest | OffsetSpec::VerifiedEnd => {
+            return Ok(OffsetAndTimestamp { epoch: partition.epoch_after(end), ..at(end) });
         }
         OffsetSpec::Earliest => return Ok(at(tiered::log_start(&shard, &partition.log))),
         OffsetSpec::EarliestLocal => return Ok(at(local_start())),
@@ -141,7 +150,9 @@ pub(crate) fn trim_target(partition: &Partition, offset: i64) -> Result<Offset, 
     if partition.is_internal {
         return Err(ErrorCode::InvalidTopicException);
     }
-    if !partition.config().cleanup.delete && partition.config().cleanup.compact {
+    if !partition.config().cleanup.delete && partition.config().cleanup.compact
+        || partition.mirror().is_some()
+    {
         return Err(ErrorCode::PolicyViolation);
     }
     let high_watermark = partition.high_watermark();
@@ -169,6 +180,15 @@ pub(crate) async fn trim(
     offset: Offset,
 ) -> Result<(i64, Option<Ticket>), ErrorCode> {
     let to = trim_target(&partition, offset.get())?;
+    trim_to(shard, partition, to).await
+}
+
+/// Like [`trim`], for any partition. `to` must not be above the high watermark.
+pub(crate) async fn trim_to(
+    shard: Rc<Shard>,
+    partition: Rc<Partition>,
+    to: Offset,
+) -> Result<(i64, Option<Ticket>), ErrorCode> {
     if partition.config().tiering.is_some() && to.get() > tiered::log_start(&shard, &partition.log)
     {
         let committed = tiered::commit(&shard, &partition, to.get(), None).await;

@@ -31,6 +31,7 @@ use replicas::ReplicationState;
 
 pub(crate) mod boundaries;
 mod lookup;
+pub(crate) mod mirror;
 mod rejections;
 mod replicas;
 mod sequence_reuse;
@@ -149,6 +150,8 @@ pub(crate) struct Partition {
     verifications: transactions::Verifications,
     /// The high watermark above which the metadata needs the offset of the topic's renaming.
     boundary_due_after: Cell<Option<i64>>,
+    /// Set if the partition is a read-only mirror in this leader epoch.
+    mirror: OnceCell<Rc<mirror::MirrorLeader>>,
 }
 
 /// A request to append one batch to a partition.
@@ -198,6 +201,7 @@ impl Partition {
             remote_epochs: lookup::RemoteEpochs::default(),
             verifications: transactions::Verifications::default(),
             boundary_due_after: Cell::new(None),
+            mirror: OnceCell::new(),
         })
     }
 
@@ -318,6 +322,9 @@ impl Partition {
         }
         if !self.serves_clients() {
             return retriable(ErrorCode::NotLeaderOrFollower, None);
+        }
+        if self.mirror().is_some() {
+            return Err(self.reject_write(shard, request.records));
         }
         if request.acks == Acks::InSync && !self.has_min_isr() {
             let message = disk::too_few_replicas_message(shard, self.id);

@@ -65,6 +65,7 @@ pub(crate) struct Replication {
     /// Maintains the ISRs of the partitions that this shard leads.
     pub(crate) isr_manager: IsrManager,
     pub(crate) followers: Arc<Followers>,
+    pub(crate) links: super::partition::mirror::LinkStates,
 }
 
 /// How long a broker's metadata counts as current after a heartbeat that found it complete.
@@ -137,6 +138,7 @@ impl Replication {
             fetchers: RefCell::default(),
             probed: RefCell::default(),
             isr_manager: IsrManager::default(),
+            links: Default::default(),
             followers,
         }
     }

@@ -94,6 +94,12 @@ counters! {
         "Times a follower's log was emptied, to be replicated again, because it was damaged or had missed tombstones that compaction removed.";
     RemovalWaits "corelog_tombstone_removal_waits_total"
         "Times a leader kept tombstones beyond delete.retention.ms because a follower had not compacted them. The log names the follower.";
+    LinkBytes "corelog_link_copied_bytes_total"
+        "Bytes that cluster links have appended to mirrors.";
+    LinkErrors "corelog_link_errors_total"
+        "Failed attempts of cluster links to copy a partition, topics, ACLs or group offsets. The log and 'corelog link status' have the reasons.";
+    LinkSkipped "corelog_link_skipped_records_total"
+        "Offsets that the source of a cluster link deleted before they were copied.";
     UnreachableReports "corelog_unreachable_broker_reports_total"
         "Times this broker failed to connect to an unfenced broker and reported that to the controller.";
     Leaderships "corelog_leader_elections_total"

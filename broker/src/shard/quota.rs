@@ -151,6 +151,7 @@ fn throttled_reply(command: &Command, wait: Duration) -> Option<Reply> {
         | Command::Balancer(_)
         | Command::RecoverReplicas(..)
         | Command::Directory(..)
+        | Command::Link(..)
         | Command::RecoverBroker(_)
         | Command::SetBrokerState { .. }
         | Command::ReportDiskState { .. }

@@ -116,6 +116,9 @@ async fn survey(shard: &Rc<Shard>, began: Nanos) -> Result<Vec<StoreClaim>, Tier
     if let Some(marker) = tiering.list(&replaced_directory(cluster_id), None).await?.pop() {
         return Err(StoreProblem::Replaced(marker.key).into());
     }
+    if shard.view.image().links().has_mirrors() {
+        check_unshared(shard).await?;
+    }
     if !has_manifests(shard) {
         return check_unclaimed_store(shard).await.map(|()| Vec::new());
     }
@@ -141,6 +144,23 @@ async fn survey(shard: &Rc<Shard>, began: Nanos) -> Result<Vec<StoreClaim>, Tier
         Ownership::Unclaimed(newest) => claim_first(shard, &image, newest, began).await?,
     }
     Ok(published)
+}
+
+pub(super) async fn check_unshared(shard: &Shard) -> Result<(), TieringError> {
+    let mut others = std::collections::BTreeSet::new();
+    shard
+        .tiering
+        .for_each(CLUSTERS_DIRECTORY, |it| {
+            others.extend(it.key.split('/').nth(1).map(str::to_owned));
+        })
+        .await?;
+    others.remove(&shard.node.cluster_id);
+    for other in others {
+        if shard.tiering.list(&replaced_directory(&other), None).await?.is_empty() {
+            return Err(StoreProblem::Shared(other).into());
+        }
+    }
+    Ok(())
 }
 
 /// Whether the store has the newest object that the metadata lists; `None` if it lists none.

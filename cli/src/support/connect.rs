@@ -57,6 +57,33 @@ pub(crate) fn client_config(settings: &Settings) -> Result<ClusterConfig, CliErr
     })
 }
 
+/// Reads a client configuration file and the files that it names, for the brokers to use.
+pub(crate) fn source_access(path: &Path) -> Result<inspect::links::SourceAccess, CliError> {
+    let settings = Settings::read(Some(path))?;
+    let config = client_config(&settings)?;
+    let bootstrap =
+        settings.bootstrap.filter(|_| config.wire_protocol == client::WireProtocol::Kafka);
+    let what = "a link needs 'bootstrap' with the source's Kafka port".to_owned();
+    let text = |path: Option<std::path::PathBuf>| {
+        path.map(|it| read(&it).map(|it| String::from_utf8_lossy(&it).into_owned())).transpose()
+    };
+    let mechanism = match config.mechanism {
+        SaslMechanism::Plain => "PLAIN",
+        SaslMechanism::ScramSha256 => "SCRAM-SHA-256",
+        SaslMechanism::ScramSha512 => "SCRAM-SHA-512",
+    };
+    Ok(inspect::links::SourceAccess {
+        bootstrap: bootstrap.ok_or(CliError::Config { path: path.to_owned(), what })?,
+        tls: config.trust.is_some(),
+        ca: text(settings.ca)?,
+        identity: text(settings.certificate)?.zip(text(settings.certificate_key)?),
+        credentials: config
+            .credentials
+            .map(|it| (mechanism.to_owned(), it.user, it.password.reveal().to_owned())),
+        token: config.token.map(|it| it.reveal().to_owned()),
+    })
+}
+
 fn read(path: &Path) -> Result<Vec<u8>, CliError> {
     std::fs::read(path).map_err(|error| CliError::File { path: path.to_owned(), error })
 }

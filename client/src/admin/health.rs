@@ -1,5 +1,6 @@
 //! The health of a cluster: its problems, and whether a node can be stopped safely.
 
+mod links;
 mod report;
 #[cfg(test)]
 mod tests;
@@ -8,7 +9,7 @@ mod tiering;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures_util::future::{join_all, join4};
+use futures_util::future::{join_all, join5};
 use inspect::certificates::{CertificateStatus, CertificatesQuery};
 use inspect::cluster::{
     BrokerStatus, ClusterReport, CoordinatorStatus, InSyncQuery, PartitionSet, PartitionSummary,
@@ -112,7 +113,12 @@ impl Admin {
         let (report, responding) = self.newest_report().await?;
         let mut health = ClusterHealth::new(report, &responding);
         let query = TieringQuery { topic: None, problems_only: true };
-        let (disks, tiering, certificates, fenced) = join4(
+        let (links, disks, tiering, certificates, fenced) = join5(
+            self.inspect_each(
+                &responding,
+                &inspect::links::LinksQuery::default(),
+                report::QUERY_TIMEOUT,
+            ),
             self.inspect_each(&responding, &DiskQuery {}, report::QUERY_TIMEOUT),
             self.inspect_each(&responding, &query, report::QUERY_TIMEOUT),
             self.certificates(&responding),
@@ -135,6 +141,7 @@ impl Admin {
         let tiering = tiering.into_iter().filter_map(|(id, report)| Some((id, report.ok()?)));
         health.check_tiering(&tiering.collect::<Vec<_>>());
         certificates.into_iter().for_each(|it| health.check_certificate(it));
+        health.check_links(links.into_iter().flat_map(|it| it.1).flatten());
         health.cluster_id = self.cluster.view().cluster_id;
         Ok(health)
     }

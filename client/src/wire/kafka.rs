@@ -15,6 +15,7 @@ mod placement;
 mod quotas;
 pub(super) mod raw;
 mod shares;
+pub(super) mod source;
 mod streams;
 mod tiering;
 mod transactions;

@@ -55,7 +55,7 @@ pub(super) async fn authenticate<C: KafkaTransport>(
     credentials: &Credentials,
     mechanism: SaslMechanism,
 ) -> Result<(), ChannelError> {
-    if let Some(lifetime) = password_exchange(transport, credentials, mechanism).await? {
+    if let Some(lifetime) = password_exchange(world, transport, credentials, mechanism).await? {
         let ended = transport.channel().until_end();
         let renewing = reauthenticate(
             world.clone(),
@@ -102,7 +102,7 @@ async fn reauthenticate<C: KafkaTransport>(
         } else {
             Some(transport.channel().hold_requests().await)
         };
-        match password_exchange(&transport, &credentials, mechanism).await {
+        match password_exchange(&world, &transport, &credentials, mechanism).await {
             Ok(Some(next)) => lifetime = next,
             Ok(None) => return,
             Err(error) => return tracing::warn!(%error, "SASL re-authentication failed"),
@@ -117,6 +117,7 @@ fn reauthentication_delay(lifetime: Duration) -> Duration {
 
 /// Authenticates once. Returns the session lifetime, or `None` if the session does not expire.
 async fn password_exchange<C: KafkaTransport>(
+    world: &World,
     transport: &C,
     credentials: &Credentials,
     mechanism: SaslMechanism,
@@ -127,7 +128,7 @@ async fn password_exchange<C: KafkaTransport>(
         SaslMechanism::ScramSha512 => Some(ScramMechanism::Sha512),
     };
     let lifetime_ms = if let Some(scram) = scram {
-        scram_exchange(transport, credentials, scram).await?
+        scram_exchange(world, transport, credentials, scram).await?
     } else {
         handshake(transport, "PLAIN").await?;
         let Credentials { user, password } = credentials;
@@ -139,6 +140,7 @@ async fn password_exchange<C: KafkaTransport>(
 
 /// Runs one SCRAM exchange. Returns the session lifetime in milliseconds.
 async fn scram_exchange<C: KafkaTransport>(
+    world: &World,
     transport: &C,
     credentials: &Credentials,
     mechanism: ScramMechanism,
@@ -146,7 +148,9 @@ async fn scram_exchange<C: KafkaTransport>(
     handshake(transport, mechanism.name()).await?;
     let (client, first) = Client::begin(mechanism, &credentials.user, &credentials.password);
     let (response, _) = send_message(transport, &first).await?;
-    let proven = client.prove(&response);
+    // The server chooses the number of iterations.
+    let proven = world.blocking(move || client.prove(&response)).await;
+    let proven = proven.map_err(|error| authentication_error(transport, &error.to_string()))?;
     let (proof, expected) =
         proven.map_err(|error| authentication_error(transport, &error.to_string()))?;
     let (response, lifetime_ms) = send_message(transport, &proof).await?;

@@ -22,8 +22,11 @@ impl Draft<'_> {
         acls.iter().map(|acl| self.create_acl(acl)).collect()
     }
 
-    fn create_acl(&mut self, acl: &Acl) -> Result<(), CommandError> {
+    pub(super) fn create_acl(&mut self, acl: &Acl) -> Result<(), CommandError> {
         check(acl)?;
+        if self.image.links().acl_owners().contains_key(acl) {
+            self.add_link_record(metadata::links::LinkRecord::AclOwner(acl.clone(), None));
+        }
         if self.image.acls().contains(acl) {
             return Ok(());
         }

@@ -59,6 +59,7 @@ impl Draft<'_> {
             self.check_cordons(broker, &before, &after)?;
         }
         self.alter_tiering(&resource, &before, &after)?;
+        self.override_mirror_configs(&resource, alter, &before, &mut after);
         for (key, value) in &mut after {
             *value = canonical(key_of(&resource, key), value);
         }

@@ -62,6 +62,7 @@ impl Draft<'_> {
     /// Deletes an existing topic, and keeps it restorable if possible. `last_deletion_ms` is the
     /// entry of [`Self::last_deletions`] for its name.
     pub(super) fn delete_topic(&mut self, id: TopicId, now_ms: i64, last_deletion_ms: Option<i64>) {
+        self.exclude_deleted_mirror(id);
         let retention_ms: i64 = self.controller.number(&self.image, RETENTION_MS).unwrap_or(0);
         let is_kept = self.image.topic(id).is_some_and(|topic| self.is_restorable(topic));
         self.add_record(if is_kept && retention_ms > 0 {

@@ -58,6 +58,11 @@ impl Draft<'_> {
                 ),
             );
         }
+        if self.image.links().read_only(topic.id).is_some() {
+            let message =
+                format!("Topic '{}' is a mirror: add the partitions on its source.", request.topic);
+            return reject(ErrorCode::PolicyViolation, message);
+        }
         let (id, current_count) = (topic.id, topic.partitions.len());
         let factor = topic.partitions.first().map_or(1, metadata::Partition::target_factor);
         let new_count = usize::try_from(request.count).unwrap_or(0);

@@ -143,6 +143,17 @@ impl Draft<'_> {
         first: usize,
         assignments: Vec<Vec<BrokerId>>,
     ) {
+        self.create_partitions_in(LeaderEpoch::ZERO, topic, first, assignments);
+    }
+
+    /// Like [`Self::create_partitions`], with another first leader epoch.
+    pub(super) fn create_partitions_in(
+        &mut self,
+        leader_epoch: LeaderEpoch,
+        topic: TopicId,
+        first: usize,
+        assignments: Vec<Vec<BrokerId>>,
+    ) {
         for (position, replicas) in assignments.into_iter().enumerate() {
             let index = i32::try_from(first + position).ok().and_then(PartitionIndex::new);
             let in_sync = replicas.iter().copied().filter(|broker| self.is_active(*broker));
@@ -160,7 +171,7 @@ impl Draft<'_> {
                 replicas,
                 in_sync,
                 leader,
-                leader_epoch: LeaderEpoch::ZERO,
+                leader_epoch,
                 partition_epoch: 0,
                 eligible: Vec::new(),
                 target: Vec::new(),

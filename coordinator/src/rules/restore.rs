@@ -111,7 +111,7 @@ impl Draft<'_> {
         self.check_configs(&configs.collect::<Vec<_>>())
     }
 
-    fn set_configs(&mut self, id: TopicId, configs: ConfigMap) {
+    pub(super) fn set_configs(&mut self, id: TopicId, configs: ConfigMap) {
         for (key, value) in configs {
             self.add_record(Record::ConfigSet { resource: Resource::Topic(id), key, value });
         }

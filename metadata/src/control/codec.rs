@@ -4,6 +4,7 @@
 //! Every value has exactly one encoding.
 
 mod command;
+mod links;
 mod reply;
 #[cfg(test)]
 mod tests;

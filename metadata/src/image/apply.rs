@@ -186,6 +186,10 @@ impl Image {
                 self.directories.apply(record);
                 Ok(())
             }
+            Record::Link(record) => {
+                self.links.apply(record);
+                Ok(())
+            }
             Record::StoreClaimed(claim) => {
                 self.store_claim = Some(*claim);
                 Ok(())
@@ -278,6 +282,9 @@ impl Image {
         let topic = self.topics.get(&id).or(self.deleted.get(&id).map(|it| &it.topic));
         let partitions = topic.into_iter().flat_map(|it| &it.partitions);
         let brokers: BTreeSet<BrokerId> = partitions.flat_map(|it| &it.replicas).copied().collect();
+        if let Some(topic) = topic.filter(|_| self.formats() >= protocol::formats::LINKS) {
+            self.links.purge(topic);
+        }
         self.delete_topic(id)?;
         self.forget_markers(id);
         self.forget_boundaries(id);

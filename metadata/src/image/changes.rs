@@ -104,6 +104,7 @@ impl Changes {
             | Record::RemoteManifestAdded { .. }
             | Record::RemoteLogCleared { .. }
             | Record::StoreClaimed(_)
+            | Record::Link(_)
             | Record::Balancer(_)
             | Record::Directory(_)
             | Record::RemoteLogAdvanced { .. }

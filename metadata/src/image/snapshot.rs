@@ -50,6 +50,7 @@ impl Image {
         records.extend(self.marker_records());
         records.extend(self.all_log_boundaries().copied().map(Record::LogBoundary));
         records.extend(self.balancer.records().map(Record::Balancer));
+        records.extend(self.links.records().map(Record::Link));
         records
     }
 

@@ -10,7 +10,7 @@ use super::encode::{
     TOPIC_CREATED, TOPIC_DELETED, TOPIC_RESTORED, TOPIC_SOFT_DELETED, WITH_SERVED_EPOCH,
 };
 use super::encode::{
-    BALANCER, DIRECTORY, FORMER_TOPIC_NAME, LOG_BOUNDARY, MARKER_DEFERRED, MARKERS_WRITTEN,
+    BALANCER, DIRECTORY, FORMER_TOPIC_NAME, LINK, LOG_BOUNDARY, MARKER_DEFERRED, MARKERS_WRITTEN,
     RECOVERY_PENDING, REMOTE_LOG_ADVANCED, REMOTE_LOG_CLEARED, REMOTE_LOGS_REMOVED,
     REMOTE_MANIFEST_ADDED, REMOTE_SEGMENT_ADDED, REPLICA_REMOVED, STORE_CLAIMED,
     WITH_LEADER_EPOCHS,
@@ -37,7 +37,7 @@ impl Record {
             BROKER_REGISTERED => WITH_SERVED_EPOCH,
             PARTITION => CLUSTERED,
             FORMER_TOPIC_NAME => WITH_LEADER_EPOCHS,
-            TOPIC_CREATED..=DIRECTORY => FIRST,
+            TOPIC_CREATED..=LINK => FIRST,
             unknown => return Err(DecodeError::UnknownKind(unknown)),
         };
         if version > known {
@@ -147,6 +147,7 @@ fn tiering(fields: &mut Fields<'_>, kind: u8) -> Result<Record, DecodeError> {
             partition: fields.take("partition")?,
             source: fields.take("source")?,
         },
+        LINK => Record::Link(fields.take("link record")?),
         DIRECTORY => Record::Directory(fields.take("directory record")?),
         BALANCER => Record::Balancer(fields.take("balancer record")?),
         STORE_CLAIMED => Record::StoreClaimed(fields.take("claim")?),

@@ -39,6 +39,7 @@ pub(super) const RECOVERY_PENDING: u8 = 30;
 pub(super) const STORE_CLAIMED: u8 = 31;
 pub(super) const BALANCER: u8 = 32;
 pub(super) const DIRECTORY: u8 = 33;
+pub(super) const LINK: u8 = 34;
 
 pub(super) const RESOURCE_TOPIC: u8 = 1;
 pub(super) const RESOURCE_BROKER: u8 = 2;
@@ -171,6 +172,7 @@ impl Record {
             Self::RecoveryPending { partition, source } => {
                 (RECOVERY_PENDING, FIRST, (*partition, *source)).put(out);
             }
+            Self::Link(record) => (LINK, FIRST, record.clone()).put(out),
             Self::Directory(record) => (DIRECTORY, FIRST, record.clone()).put(out),
             Self::Balancer(record) => (BALANCER, FIRST, record.clone()).put(out),
             Self::StoreClaimed(claim) => (STORE_CLAIMED, FIRST, *claim).put(out),

@@ -29,6 +29,8 @@ pub struct BatchBuilder {
     /// Space for the header, followed by the uncompressed records. Empty without records.
     buffer: Vec<u8>,
     record_count: i32,
+    /// The offsets without a record before the next one.
+    skipped: i32,
     base_offset: i64,
     leader_epoch: i32,
     base_timestamp: i64,
@@ -63,6 +65,20 @@ pub enum BuildError {
 }
 
 impl BatchBuilder {
+    /// Gives the next record this offset delta, as in a compacted log. Returns false unless it is
+    /// above the previous record's.
+    pub(super) fn skip_to(&mut self, delta: i32) -> bool {
+        let is_valid = (self.record_count + self.skipped..i32::MAX).contains(&delta);
+        if is_valid {
+            self.skipped = delta - self.record_count;
+        }
+        is_valid
+    }
+
+    pub(super) const fn set_log_append_time(&mut self) {
+        self.flags |= Attributes::LOG_APPEND_TIME;
+    }
+
     /// Starts an empty batch: base offset 0, no producer, no leader epoch.
     pub const fn new(compression: Compression) -> Self {
         Self {
@@ -70,6 +86,7 @@ impl BatchBuilder {
             level: None,
             buffer: Vec::new(),
             record_count: 0,
+            skipped: 0,
             base_offset: 0,
             leader_epoch: LeaderEpoch::NONE,
             base_timestamp: NO_TIMESTAMP,
@@ -153,7 +170,7 @@ impl BatchBuilder {
         let index = self.record_count;
         let base_timestamp = if index == 0 { timestamp } else { self.base_timestamp };
         let timestamp_delta = timestamp.wrapping_sub(base_timestamp);
-        let body = body_bytes(index, timestamp_delta, key, value, headers)?;
+        let body = body_bytes(index + self.skipped, timestamp_delta, key, value, headers)?;
         let total = self.uncompressed_bytes().saturating_add(body).saturating_add(5);
         if i32::try_from(total).is_err() || index == i32::MAX {
             return Err(BuildError::TooLarge);
@@ -167,7 +184,7 @@ impl BatchBuilder {
         let body_at = out.len();
         out.push(0);
         put_i64(timestamp_delta, out);
-        put_i32(index, out);
+        put_i32(index + self.skipped, out);
         put_field(key, out)?;
         put_field(value, out)?;
         put_i32(length_of(headers.len())?, out);
@@ -268,7 +285,7 @@ impl BatchBuilder {
             magic: MAGIC,
             crc: 0.into(),
             attributes: (self.flags | self.compression.id()).into(),
-            last_offset_delta: (self.record_count - 1).into(),
+            last_offset_delta: (self.record_count - 1 + self.skipped).into(),
             base_timestamp: self.base_timestamp.into(),
             max_timestamp: self.max_timestamp.into(),
             producer_id: self.producer_id.into(),
@@ -286,6 +303,7 @@ impl BatchBuilder {
     pub fn clear(&mut self) {
         self.buffer.clear();
         self.record_count = 0;
+        self.skipped = 0;
         self.base_timestamp = NO_TIMESTAMP;
         self.max_timestamp = NO_TIMESTAMP;
     }

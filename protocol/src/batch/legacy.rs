@@ -40,6 +40,9 @@ pub enum MessageSetError {
     /// Only brokers set the timestamp type to `LogAppendTime`.
     #[error("clients may not set the timestamp type to append time")]
     AppendTimeFromClient,
+    /// The offsets of stored messages are negative or not ascending.
+    #[error("the offsets of the messages are invalid")]
+    Offsets,
     /// A compressed message is corrupt or exceeds the decompression budget.
     #[error(transparent)]
     Decompress(#[from] DecompressError),
@@ -59,6 +62,7 @@ impl MessageSetError {
             | Self::Checksum { .. }
             | Self::Magic { .. }
             | Self::NestedCompression
+            | Self::Offsets
             | Self::Empty => ErrorCode::CorruptMessage,
             Self::Codec { .. } => ErrorCode::UnsupportedCompressionType,
             Self::AppendTimeFromClient => ErrorCode::InvalidTimestamp,
@@ -125,11 +129,13 @@ pub fn convert(message_set: &[u8], budget_bytes: &mut usize) -> Result<Vec<u8>, 
     let magic = *message_set.get(MAGIC_AT).ok_or(MessageSetError::Length)?;
     let mut batch = BatchBuilder::new(Compression::None);
     for_each_message(message_set, magic, |outer| {
+        outer.check_produced()?;
         if outer.codec == Compression::None {
             return outer.append_to(&mut batch);
         }
         batch.set_compression(outer.codec);
         for_each_message(&outer.decompress(magic, budget_bytes)?, magic, |inner| {
+            inner.check_produced()?;
             if inner.codec != Compression::None {
                 return Err(MessageSetError::NestedCompression);
             }
@@ -139,6 +145,46 @@ pub fn convert(message_set: &[u8], budget_bytes: &mut usize) -> Result<Vec<u8>, 
     let mut bytes = Vec::new();
     batch.build(&mut bytes)?;
     Ok(bytes)
+}
+
+/// Converts each top-level message of a stored message set to one batch with the same offsets,
+/// timestamps and codec, and appends the batches to `out`. Decompressed bytes are subtracted from
+/// `budget_bytes`.
+///
+/// # Errors
+/// Fails if a message is malformed, or if the budget does not cover it.
+pub fn convert_stored(
+    message_set: &[u8],
+    epoch: crate::LeaderEpoch,
+    budget_bytes: &mut usize,
+    out: &mut Vec<u8>,
+) -> Result<(), MessageSetError> {
+    let magic = *message_set.get(MAGIC_AT).ok_or(MessageSetError::Length)?;
+    for_each_message(message_set, magic, |outer| {
+        let (mut batch, mut first, mut last_delta) = (BatchBuilder::new(outer.codec), None, 0);
+        let mut add = |it: &Message<'_>| {
+            if it.codec != Compression::None {
+                return Err(MessageSetError::NestedCompression);
+            }
+            let delta = i32::try_from(it.offset.saturating_sub(*first.get_or_insert(it.offset)));
+            last_delta =
+                delta.ok().filter(|it| batch.skip_to(*it)).ok_or(MessageSetError::Offsets)?;
+            let timestamp = if outer.is_append_time { outer.timestamp } else { it.timestamp };
+            Ok(batch.append(it.key, it.value, &[], timestamp).map(drop)?)
+        };
+        match outer.codec {
+            Compression::None => add(&outer)?,
+            _ => for_each_message(&outer.decompress(magic, budget_bytes)?, magic, |it| add(&it))?,
+        }
+        if outer.is_append_time {
+            batch.set_log_append_time();
+        }
+        // A wrapper has the offset of its last message. In format 1 the others are relative
+        // (KIP-31).
+        let base = crate::Offset::new(outer.offset.saturating_sub(last_delta.into()));
+        batch.set_offset_and_epoch(base.ok_or(MessageSetError::Offsets)?, epoch).build(out)?;
+        Ok(())
+    })
 }
 
 fn for_each_message<'a>(
@@ -151,9 +197,9 @@ fn for_each_message<'a>(
     }
     let mut from = Reader::request(message_set);
     while from.left_bytes() > 0 {
-        let _offset: [u8; 8] = from.array()?;
+        let offset = i64::from_be_bytes(from.array()?);
         let message = nullable_bytes(&mut from)?.ok_or(MessageSetError::Length)?;
-        visit(Message::parse(message, magic)?)?;
+        visit(Message::parse(offset, message, magic)?)?;
     }
     Ok(())
 }
@@ -167,6 +213,8 @@ fn nullable_bytes<'a>(from: &mut Reader<'a>) -> Result<Option<&'a [u8]>, Message
 }
 
 struct Message<'a> {
+    offset: i64,
+    is_append_time: bool,
     codec: Compression,
     timestamp: i64,
     key: Option<&'a [u8]>,
@@ -174,7 +222,7 @@ struct Message<'a> {
 }
 
 impl<'a> Message<'a> {
-    fn parse(bytes: &'a [u8], expected_magic: u8) -> Result<Self, MessageSetError> {
+    fn parse(offset: i64, bytes: &'a [u8], expected_magic: u8) -> Result<Self, MessageSetError> {
         let mut from = Reader::request(bytes);
         let declared = u32::from_be_bytes(from.array()?);
         let computed = crc32(from.rest());
@@ -187,12 +235,12 @@ impl<'a> Message<'a> {
         }
         // The codec and the timestamp type have the same bits as in a record batch.
         let attributes = Attributes(attributes.into());
-        if magic == 1 && attributes.has(Attributes::LOG_APPEND_TIME) {
-            return Err(MessageSetError::AppendTimeFromClient);
-        }
+
         let id = attributes.0 & Attributes::COMPRESSION;
         let codec = Compression::from_id(id).filter(|codec| *codec != Compression::Zstd);
         let message = Self {
+            offset,
+            is_append_time: magic == 1 && attributes.has(Attributes::LOG_APPEND_TIME),
             codec: codec.ok_or(MessageSetError::Codec { codec: id })?,
             timestamp: if magic == 1 { i64::from_be_bytes(from.array()?) } else { NO_TIMESTAMP },
             key: nullable_bytes(&mut from)?,
@@ -216,6 +264,10 @@ impl<'a> Message<'a> {
         *budget_bytes = budget_bytes.saturating_sub(output.len());
         result?;
         Ok(output)
+    }
+
+    fn check_produced(&self) -> Result<(), MessageSetError> {
+        if self.is_append_time { Err(MessageSetError::AppendTimeFromClient) } else { Ok(()) }
     }
 
     fn append_to(&self, batch: &mut BatchBuilder) -> Result<(), MessageSetError> {

@@ -55,7 +55,8 @@ handlers! {
     clients: list_clients list_connections;
     subjects: list_subjects get_subject get_version register_version delete_subject
         get_sample set_compatibility;
-    brokers: list_brokers get_balancer list_reassignments plan_reassignment start_reassignment
+    brokers: list_brokers get_balancer list_links
+        list_reassignments plan_reassignment start_reassignment
         cancel_reassignments elect_leaders;
     transactions: list_transactions abort_transaction list_hanging abort_hanging;
     access: list_users set_user delete_user list_acls create_acl delete_acl explain_acl

@@ -260,6 +260,13 @@ impl Log {
                 }))
             }
             Err(SequenceError::Fenced { current }) => Err(AppendError::ProducerFenced { current }),
+            Err(SequenceError::OutOfOrder { expected })
+                if crate::sequence_precedes(expected, first_sequence)
+                    && state.transactions.open(id).is_none()
+                    && self.may_skip_sequences(id) =>
+            {
+                Ok(None)
+            }
             // A batch that reuses an ended transaction's sequence numbers matches no stored batch
             // if its record count differs, so it appears to be out of order.
             Err(SequenceError::OutOfOrder { expected })
@@ -290,7 +297,12 @@ impl Log {
             let state = self.0.state.borrow();
             match state.active() {
                 None => true,
-                Some(active) if active.length == 0 && active.base <= base => false,
+                Some(active)
+                    if active.length == 0
+                        && (0..=i64::from(i32::MAX)).contains(&(base - active.base)) =>
+                {
+                    false
+                }
                 Some(active) => {
                     let mut end = u64::from(append_at.unwrap_or(active.append_position()));
                     if bytes >= store.config.tuning.zero_copy_min_bytes {

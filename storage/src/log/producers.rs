@@ -314,7 +314,8 @@ impl Log {
         self.with_state(|state| {
             state.producers.0.get(&id.get()).is_some_and(|it| {
                 let has_only_marker = it.accepts_any_sequence && it.epoch == epoch.get();
-                !has_only_marker && !it.ends_below(self.0.sequences_from.get())
+                !has_only_marker
+                    && !it.ends_below(self.0.sequences_from.get().max(self.0.gaps_below.get()))
             })
         })
     }
@@ -350,6 +351,22 @@ impl Log {
     /// open transactions still count. The setting is not persisted.
     pub fn ignore_sequences_below(&self, offset: Offset) {
         self.0.sequences_from.set(offset.get());
+    }
+
+    /// Lets a producer whose last batch is below `offset` skip sequence numbers, because its next
+    /// batches may be lost. Its retries are still detected. The setting is not persisted.
+    pub fn allow_sequence_gaps_below(&self, offset: Offset) {
+        self.0.gaps_below.set(offset.get());
+    }
+
+    pub(super) fn may_skip_sequences(&self, producer: i64) -> bool {
+        self.with_state(|state| {
+            state
+                .producers
+                .0
+                .get(&producer)
+                .is_some_and(|it| it.ends_below(self.0.gaps_below.get()))
+        })
     }
 
     /// Encodes the producer state below `start` for a replica that starts at that offset, to be

@@ -331,6 +331,14 @@ impl Log {
                 || self.with_state(|state| state.transactions.is_empty()))
     }
 
+    /// Like [`Log::can_restore_state_at`], if all records may have been committed. The high
+    /// watermark of an only replica does not show that.
+    pub fn can_truncate_committed(&self, end: Offset) -> bool {
+        self.can_restore_state_at(end)
+            && (end >= self.log_end_offset()
+                || self.with_state(|state| state.transactions.is_empty()))
+    }
+
     /// The epoch of a producer's open transaction.
     pub fn open_transaction(&self, producer: ProducerId) -> Option<ProducerEpoch> {
         let open = self.with_state(|state| state.transactions.open(producer.get()))?;

@@ -20,7 +20,7 @@ def print_line(line):
 
 
 def record(partition, offset, key):
-    sys.stdout.write(f"R {partition} {offset} {key.decode()}\n")
+    sys.stdout.write(f"R {partition} {offset} {key and key.decode()}\n")
 
 
 def end_of_input():

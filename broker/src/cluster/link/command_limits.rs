@@ -13,6 +13,7 @@ const MARKER_COMMANDS_MAX: u64 = 4;
 const RENAME_COMMANDS_MAX: u64 = 8;
 /// How many may change a remote log, of which each partition may send one at the same time.
 const TIERING_COMMANDS_MAX: u64 = 16;
+const LINK_COMMANDS_MAX: u64 = 4;
 
 pub(super) struct CommandLimits {
     all: Semaphore,
@@ -21,6 +22,7 @@ pub(super) struct CommandLimits {
     tiering: Semaphore,
     /// Any client that may describe the cluster can request the status.
     balancer_status: Semaphore,
+    links: Semaphore,
 }
 
 impl CommandLimits {
@@ -31,6 +33,7 @@ impl CommandLimits {
             renames: Semaphore::new(RENAME_COMMANDS_MAX),
             tiering: Semaphore::new(TIERING_COMMANDS_MAX),
             balancer_status: Semaphore::new(1),
+            links: Semaphore::new(LINK_COMMANDS_MAX),
         }
     }
 
@@ -41,6 +44,7 @@ impl CommandLimits {
                 Some(self.markers.acquire(1).await)
             }
             Command::DescribeBalancer(_) => Some(self.balancer_status.acquire(1).await),
+            Command::Link(..) => Some(self.links.acquire(1).await),
             Command::SetRenameOffset(..) => Some(self.renames.acquire(1).await),
             Command::ChangeRemoteLog(_)
             | Command::Tiering(

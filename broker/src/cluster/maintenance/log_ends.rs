@@ -89,7 +89,9 @@ fn log_ends(shard: &Shard, only_internal: bool) -> Vec<LogEnd> {
             partition: log.partition(),
             broker,
             broker_epoch: registration.epoch,
-            leader_epoch: newest_epoch(&log).filter(|_| is_usable).unwrap_or(LeaderEpoch::ZERO),
+            leader_epoch: newest_epoch(&image, &log)
+                .filter(|_| is_usable)
+                .unwrap_or(LeaderEpoch::ZERO),
             start: if reports_start { log.log_start_offset().get() } else { 0 },
             end: if is_usable { log.log_end_offset().get() } else { 0 },
             is_intact: is_usable
@@ -102,6 +104,10 @@ fn log_ends(shard: &Shard, only_internal: bool) -> Vec<LogEnd> {
 
 /// The newest epoch whose start is still in the log. An epoch without records counts, because its
 /// leader may have committed older records in it; an epoch that was truncated away does not.
-fn newest_epoch(log: &Log) -> Option<LeaderEpoch> {
-    log.leader_epoch().filter(|epoch| log.epoch_end(*epoch).is_some()).or(log.last_epoch())
+/// Nor does one from before a mirror's promotion, because batches of lower epochs can follow it.
+fn newest_epoch(image: &metadata::Image, log: &Log) -> Option<LeaderEpoch> {
+    let mirror = image.links().partition(log.partition());
+    let is_own =
+        |epoch| mirror.is_none_or(|it| it.promotion.as_ref().is_some_and(|it| it.epoch <= epoch));
+    log.leader_epoch().filter(|it| is_own(*it) && log.epoch_end(*it).is_some()).or(log.last_epoch())
 }

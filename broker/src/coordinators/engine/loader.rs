@@ -82,8 +82,16 @@ pub(super) async fn load(
                 let record = record.map_err(|error| error.to_string())?;
                 let header = record.headers.iter().find(|header| header.key == TOPIC_ID_HEADER);
                 let topic_id = header.and_then(|it| it.value?.try_into().ok()).map(TopicId::new);
+                let is_mirrored =
+                    record.headers.iter().any(|it| it.key == state_machines::MIRRORED_HEADER);
                 let (key, value) = (record.key.unwrap_or_default(), record.value);
-                replay(ReplayEntry::Record(producer, StoredRecord { key, value, topic_id }), now);
+                replay(
+                    ReplayEntry::Record(
+                        producer,
+                        StoredRecord { key, value, topic_id, is_mirrored },
+                    ),
+                    now,
+                );
                 count += 1;
             }
             shard.world.yield_if_needed().await;

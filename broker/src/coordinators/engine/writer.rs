@@ -186,8 +186,12 @@ async fn append<T>(
     for Entry { records, .. } in entries {
         for (index, (key, value)) in records.each().enumerate() {
             let id = records.topic_id(index).map(TopicId::get);
-            let header = id.as_ref().map(|id| Header { key: TOPIC_ID_HEADER, value: Some(id) });
-            builder.append(Some(key), value, header.as_slice(), now_ms).map_err(too_large)?;
+            let mirrored = Header { key: state_machines::MIRRORED_HEADER, value: None };
+            let headers =
+                id.as_ref().map(|id| [Header { key: TOPIC_ID_HEADER, value: Some(id) }, mirrored]);
+            let headers =
+                headers.as_ref().map_or(&[][..], |it| &it[..=usize::from(records.is_mirrored)]);
+            builder.append(Some(key), value, headers, now_ms).map_err(too_large)?;
         }
     }
     let frame = Bytes::from(builder.take(Vec::new()).map_err(too_large)?);

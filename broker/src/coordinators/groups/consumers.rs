@@ -130,7 +130,7 @@ fn submit_heartbeat(
         consumer.heartbeat(now, waiter, heartbeat, &*image, out);
     });
     submitted.map_err(|code| GroupError {
-        code,
+        code: super::mirrored::unknown_group_code(shard, code),
         message: "There is no such group of the consumer protocol.",
     })?;
     if joins {

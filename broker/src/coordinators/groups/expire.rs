@@ -340,6 +340,7 @@ mod tests {
             commit_ms,
             expire_ms,
             topic_id: None,
+            is_mirrored: false,
             last_commit: 0,
         }
     }

@@ -57,7 +57,7 @@ pub(crate) fn finish(groups: &mut Groups, settings: &Settings, now: Now) {
 /// stay available.
 pub(crate) fn apply(
     groups: &mut Groups,
-    StoredRecord { key, value, topic_id }: StoredRecord<'_>,
+    StoredRecord { key, value, topic_id, is_mirrored }: StoredRecord<'_>,
     settings: &Settings,
     now: Now,
 ) {
@@ -74,7 +74,10 @@ pub(crate) fn apply(
             let committed = value.map(OffsetCommitValue::read).transpose();
             committed.map(|committed| {
                 let group = entry(groups, group, config, now);
-                let committed = committed.map(|value| OffsetAndMetadata::of(&value, topic_id));
+                let committed = committed.map(|value| OffsetAndMetadata {
+                    is_mirrored,
+                    ..OffsetAndMetadata::of(&value, topic_id)
+                });
                 group.offsets.set(topic, partition, committed);
             })
         }
@@ -161,7 +164,7 @@ pub(crate) fn apply(
 /// Decodes a transactional record into its group ID, partition and offset. Offset commits are the
 /// only transactional records in this topic.
 pub(crate) fn read_pending(
-    StoredRecord { key, value, topic_id }: StoredRecord<'_>,
+    StoredRecord { key, value, topic_id, .. }: StoredRecord<'_>,
 ) -> Option<(Rc<str>, NamedPartition, OffsetAndMetadata)> {
     let read = GroupKey::decode(key).and_then(|group_key| {
         let GroupKey::Offset { group, topic, partition } = group_key else { return Ok(None) };

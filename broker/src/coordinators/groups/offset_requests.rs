@@ -65,7 +65,7 @@ pub(crate) async fn commit(
     let group = commit.group.clone();
     with_coordinator(shard, &group, move |owner_shard, context: Rc<GroupPartition>| {
         // Queue outside the future, so that commits are processed in arrival order.
-        let queued = queue(&owner_shard, &context, *commit);
+        let queued = queue(&owner_shard, &context, *commit, false);
         async move {
             let Some((done, throttle_time)) = queued? else { return Ok(Duration::ZERO) };
             done.await.map_err(|_closed| ErrorCode::NotCoordinator)??;
@@ -82,10 +82,11 @@ pub(crate) async fn commit(
 
 type CommitReceiver = runtime::sync::OneshotReceiver<Result<(), ErrorCode>>;
 
-fn queue(
+pub(super) fn queue(
     shard: &Shard,
     context: &GroupPartition,
     commit: CommitOffsets,
+    is_mirrored: bool,
 ) -> Result<Option<(CommitReceiver, Duration)>, ErrorCode> {
     if let Some(group) = context.machine.groups.borrow().get(commit.group.as_str()) {
         if matches!(group.kind, GroupKind::Share(_)) {
@@ -93,7 +94,9 @@ fn queue(
         }
         check_not_deleting(group)?;
     }
-    if commit.transaction.is_some() {
+    if is_mirrored {
+        ensure_group(shard, context, &commit.group)?;
+    } else if commit.transaction.is_some() {
         check_transactional(shard, context, &commit)?;
     } else {
         validate_commit(shard, context, &commit)?;
@@ -123,6 +126,7 @@ fn queue(
                 commit_ms,
                 expire_ms,
                 topic_id: Some(topic_id),
+                is_mirrored,
                 last_commit: 0,
             };
             let key = GroupKey::Offset { group: id, topic: &topic, partition };
@@ -135,6 +139,7 @@ fn queue(
             changes.push(((Rc::clone(&topic), partition), one));
         }
     }
+    records.is_mirrored = is_mirrored;
     if records.is_empty() {
         return Ok(None);
     }
@@ -246,7 +251,9 @@ fn validate_commit(
         Ok(allowed) => allowed,
         // A standalone consumer may commit offsets to a group that does not exist yet.
         Err(_none) if generation < 0 => ensure_group(shard, context, id),
-        Err(none) if commit.supports_member_epochs => Err(none),
+        Err(none) if commit.supports_member_epochs => {
+            Err(super::mirrored::unknown_group_code(shard, none))
+        }
         Err(_none) => Err(ErrorCode::IllegalGeneration),
     }
 }
@@ -298,7 +305,9 @@ pub(crate) async fn fetch(
         let unstable: BTreeSet<(&str, i32)> =
             unstable.map(|(topic, index)| (&**topic, *index)).collect();
         let to_entry = |topic: &str, index: i32, found: Option<&OffsetAndMetadata>| {
-            if unstable.contains(&(topic, index)) {
+            if unstable.contains(&(topic, index))
+                || fetch.require_stable && super::mirrored::awaits_last_copy(&image, topic, found)
+            {
                 return (index, Err(ErrorCode::UnstableOffsetCommit));
             }
             (index, Ok(found.cloned()))

@@ -20,6 +20,8 @@ pub(crate) struct OffsetAndMetadata {
     pub(crate) expire_ms: Option<i64>,
     /// The topic that had the name at the time of the commit. Older releases did not store it.
     pub(crate) topic_id: Option<TopicId>,
+    /// Whether a cluster link has copied it, rather than a client committed it.
+    pub(crate) is_mirrored: bool,
     /// The highest sequence number among the commits that may replace this offset; see
     /// [`Offsets::may_be_replaced`].
     pub(crate) last_commit: u64,
@@ -43,6 +45,7 @@ impl OffsetAndMetadata {
             commit_ms: value.commit_timestamp,
             expire_ms: (value.expire_timestamp >= 0).then_some(value.expire_timestamp),
             topic_id,
+            is_mirrored: false,
             last_commit: 0,
         }
     }
@@ -50,6 +53,11 @@ impl OffsetAndMetadata {
     /// Whether its topic was deleted. `current` is the id of the topic that has the name now.
     pub(crate) fn is_stale(&self, current: Option<TopicId>) -> bool {
         current.is_none_or(|current| self.topic_id.is_some_and(|id| id != current))
+    }
+
+    /// Whether a client of this cluster has committed it since its topic became `mirror`.
+    pub(super) fn is_local(&self, mirror: &metadata::links::Mirror) -> bool {
+        !self.is_mirrored && self.commit_ms >= mirror.since_ms
     }
 
     fn bytes(&self) -> usize {
@@ -114,6 +122,11 @@ pub(crate) struct Offsets {
 }
 
 impl Offsets {
+    /// Whether a commit outside a transaction is being written.
+    pub(super) fn is_committing(&self) -> bool {
+        !self.commits.is_empty()
+    }
+
     /// Whether the group has no committed, pending or in-flight offsets.
     pub(crate) fn is_empty(&self) -> bool {
         // A transaction stays in `pending` after all its offsets have been deleted.

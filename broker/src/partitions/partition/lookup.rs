@@ -91,10 +91,12 @@ impl Partition {
         if epoch > self.epoch() {
             return None;
         }
-        if epoch == self.epoch() {
+        if epoch == self.epoch() && self.mirror().is_none() {
             return Some((epoch, self.log.log_end_offset()));
         }
-        self.log.epoch_end(epoch)
+        // The log of a mirror does not end with the leader's own epoch.
+        let last = || self.mirror().and(self.log.last_epoch().or(self.log.first_epoch()));
+        self.log.epoch_end(epoch).or_else(|| Some((last()?, self.log.log_end_offset())))
     }
 
     /// Like [`Self::epoch_end`], to which an epoch that only the remote tier holds seems to end at

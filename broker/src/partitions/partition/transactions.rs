@@ -225,6 +225,16 @@ impl Partition {
         if !self.has_min_isr() || self.verifications.has_deferred_markers.get() {
             return Err(ErrorCode::NotEnoughReplicas.into());
         }
+        // A transaction may list a mirror, but has records in it only from before an adoption.
+        if self
+            .mirror()
+            .is_some_and(|it| !it.is_draining || self.log.open_transaction(end.producer).is_none())
+        {
+            let info =
+                LogAppendInfo { base_offset: -1, log_append_time_ms: -1, log_start_offset: -1 };
+            let commits_at = self.is_replicated().then(|| self.log.log_end_offset().get());
+            return Ok(AppendedBatch { info, ticket: self.log.last_ticket(), commits_at });
+        }
         let appended = self.log.end_transaction(end, self.marker_context(shard));
         let appended = appended.map_err(|error| append_error(&error))?;
         debug_assert!(
@@ -243,7 +253,7 @@ impl Partition {
         Ok(AppendedBatch { info, ticket: appended.ticket, commits_at })
     }
 
-    fn marker_context(&self, shard: &Shard) -> AppendContext {
+    pub(super) fn marker_context(&self, shard: &Shard) -> AppendContext {
         AppendContext {
             epoch: self.epoch(),
             now_ms: shard.world.wall_ms(),
@@ -260,6 +270,7 @@ impl Partition {
         self.verifications.sequence_reuse.recorded_since.set(shard.world.now());
         self.verifications.before_recovery.set(epoch_before_recovery(&image, self.epoch()));
         self.write_deferred_markers(shard);
+        self.lead_mirror(shard);
     }
 
     /// Ends the transactions that were decided while the topic was deleted. Until the controller

@@ -274,17 +274,17 @@ async fn read_partition(
     if fetch.last_fetched_epoch >= 0
         && let Some(result) = partition.check_divergence(shard, fetch)
     {
-        if partition.may_have_been_replaced(shard) {
+        if partition.may_have_been_replaced(shard) || partition.is_completing_copy(shard) {
             return PartitionFetchResult::error(ErrorCode::NotLeaderOrFollower);
         }
         return PartitionFetchResult { is_watched, ..result };
     }
     let mut result = visible.read(shard, fetch.offset, max_bytes, first).await;
-    // A newer leader may have this offset. `OffsetOutOfRange` would make the consumer apply
-    // `auto.offset.reset`, so make it look up the leader instead.
+    // A newer leader or a mirror's source may have this offset. `OffsetOutOfRange` would make the
+    // consumer apply `auto.offset.reset`, so make it look up the leader instead.
     if result.error == ErrorCode::OffsetOutOfRange
         && fetch.offset > result.log_start_offset
-        && partition.may_have_been_replaced(shard)
+        && (partition.may_have_been_replaced(shard) || partition.mirror().is_some())
         && !mutation::on(Bug::ReplacedLeaderRejectsOffset)
     {
         return PartitionFetchResult::error(ErrorCode::NotLeaderOrFollower);

@@ -97,8 +97,11 @@ impl LogMatch {
         match log.epoch_end(last_epoch) {
             Some((epoch, end)) if epoch == last_epoch && position.end <= end => Self::Matches,
             Some((epoch, end)) => Self::Diverges { epoch, end },
-            // The leader's log includes its own epoch, so no follower can have a newer one.
-            None => Self::OutOfRange,
+            // Only the log of a mirror's leader lacks its own epoch, so that a follower can have a
+            // newer one.
+            None => log
+                .last_epoch()
+                .map_or(Self::OutOfRange, |epoch| Self::Diverges { epoch, end: log.end() }),
         }
     }
 }

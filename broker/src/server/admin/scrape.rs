@@ -46,6 +46,7 @@ pub(in crate::server) async fn run(
     }
     limits::collect(&usages, &mut page);
     cluster::collect(shard, authorizer, &mut page).await;
+    crate::mirroring::status::collect(shard, &mut page).await;
     let mut body = Vec::new();
     for chunk in page.into_chunks(format) {
         body.push(chunk);

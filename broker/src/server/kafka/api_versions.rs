@@ -18,7 +18,7 @@ use super::{Request, RequestError, with_length};
 use crate::partitions::response::EncodedResponse;
 use crate::server::client_quotas::ClientQuotas;
 use crate::server::client_telemetry;
-use crate::shard::view::NodeInfo;
+use crate::shard::Shard;
 
 /// Lists every supported API and its version range.
 pub(super) async fn handle(request: &Request) -> Result<EncodedResponse, RequestError> {
@@ -26,11 +26,8 @@ pub(super) async fn handle(request: &Request) -> Result<EncodedResponse, Request
     let named = request.version.number < 3
         || (is_software_name(body.client_software_name)
             && is_software_name(body.client_software_version));
-    let checked = if named {
-        check_target(&body, &request.shard.node)
-    } else {
-        Err(ErrorCode::InvalidRequest)
-    };
+    let checked =
+        if named { check_target(&body, &request.shard) } else { Err(ErrorCode::InvalidRequest) };
     let throttle_time_ms = request.throttle_time_ms(ClientQuotas::throttle_time);
     if let Err(error_code) = checked {
         return request.encode_response(&ApiVersionsResponse {
@@ -73,11 +70,16 @@ pub(super) async fn handle(request: &Request) -> Result<EncodedResponse, Request
 }
 
 /// Checks the cluster id and broker id that the client expects. Both or neither must be given.
-fn check_target(body: &ApiVersionsRequest<'_>, node: &NodeInfo) -> Result<(), ErrorCode> {
+fn check_target(body: &ApiVersionsRequest<'_>, shard: &Shard) -> Result<(), ErrorCode> {
+    let (node, image) = (&shard.node, shard.view.image());
     match (body.cluster_id, body.node_id) {
         (None, -1) => Ok(()),
         (None, _) | (Some(_), -1) => Err(ErrorCode::InvalidRequest),
         (Some(cluster), broker) if cluster == node.cluster_id && broker == node.broker_id.get() => {
+            Ok(())
+        }
+        // This cluster has taken over the address of a link's source.
+        (Some(cluster), _) if image.links().all().values().any(|it| it.cluster_id == cluster) => {
             Ok(())
         }
         (Some(_), _) => Err(ErrorCode::RebootstrapRequired),

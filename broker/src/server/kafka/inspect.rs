@@ -13,6 +13,7 @@ mod diagnostics;
 mod disk;
 mod fetchers;
 mod latency;
+mod links;
 mod stats;
 mod tiering;
 
@@ -84,6 +85,8 @@ queries! {
     inspect::groups::GroupsQuery => stats::groups;
     inspect::groups::RebalancesQuery => stats::rebalances;
     inspect::history::HistoryQuery => stats::history;
+    inspect::links::LinksQuery => links::report;
+    inspect::links::AlterLink => links::alter;
     inspect::shards::ShardsQuery => stats::shards;
     inspect::tiering::TieringQuery => tiering::report;
     inspect::tiering::RemoteLogsQuery => tiering::remote_logs;

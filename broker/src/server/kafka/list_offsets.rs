@@ -160,6 +160,7 @@ fn offset_spec(timestamp: i64, version: i16) -> Result<OffsetSpec, ErrorCode> {
         EARLIEST_LOCAL => (8, OffsetSpec::EarliestLocal),
         LATEST_TIERED => (9, OffsetSpec::LatestTiered),
         EARLIEST_PENDING_UPLOAD => (11, OffsetSpec::EarliestPendingUpload),
+        crate::partitions::list_offsets::VERIFIED_END => (11, OffsetSpec::VerifiedEnd),
         timestamp if timestamp >= 0 && version == 0 => (0, OffsetSpec::FromOrLatest(timestamp)),
         timestamp if timestamp >= 0 => (1, OffsetSpec::From(timestamp)),
         _ => (i16::MAX, OffsetSpec::Latest),

@@ -82,6 +82,9 @@ async fn end_of(
     {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
+    if Some(requested) >= partition.log.last_epoch() && partition.is_completing_copy(&shard) {
+        return Err(ErrorCode::LeaderNotAvailable);
+    }
     let found = partition.epoch_end_in_any_tier(&shard, requested).await?;
     Ok(found.map_or((-1, -1), |(epoch, end)| (epoch.get(), end.get())))
 }

@@ -125,6 +125,9 @@ const fn classify(problem: &StoreProblem) -> (Severity, &'static str, &'static s
             "restart with the cluster's --object-storage; until then, records stay on the local disk, \
              and uploaded ones cannot be read",
         ),
+        StoreProblem::Shared(_) => {
+            (Severity::Critical, "object_store_shared", "see docs/user/cluster-linking.md")
+        }
         StoreProblem::Unavailable(_) => (
             Severity::Warning,
             "object_store_unavailable",

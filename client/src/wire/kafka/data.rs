@@ -161,7 +161,11 @@ impl KafkaConnection {
                     ..Default::default()
                 }
             };
-            let topics = grouped.topics.values().map(|(topic, indexes)| FetchTopic {
+            // In the caller's order, which decides which partitions get the bytes of a full
+            // response.
+            let mut topics = Vec::from_iter(grouped.topics.values());
+            topics.sort_unstable_by_key(|it| it.1[0]);
+            let topics = topics.into_iter().map(|(topic, indexes)| FetchTopic {
                 topic: if by_id { "" } else { &topic.name },
                 topic_id: topic.id,
                 partitions: indexes.iter().map(partition).collect(),
@@ -227,6 +231,7 @@ impl KafkaConnection {
                 let key = TopicKey::Name(topic.name);
                 let Some(index) = grouped.index_of(key, result.partition_index) else { continue };
                 outcomes[index] = Some(OffsetResult {
+                    leader_epoch: result.leader_epoch,
                     error: result.error_code,
                     offset: result.offset,
                     timestamp: result.timestamp,

@@ -168,6 +168,7 @@ impl FetchSession<'_> {
                     });
                 outcomes[position] = Some(FetchedPart {
                     error: result.error_code,
+                    log_start: result.log_start_offset,
                     readable_end: readable_end(ends),
                     aborted: aborted.collect(),
                     records: frame.slice_ref(result.records.unwrap_or_default()),
@@ -178,6 +179,7 @@ impl FetchSession<'_> {
             if let Some((position, ends)) = it.position.take().zip(it.ends) {
                 outcomes[position] = Some(FetchedPart {
                     error: ErrorCode::None,
+                    log_start: -1,
                     readable_end: readable_end(ends),
                     aborted: Vec::new(),
                     records: Bytes::new(),

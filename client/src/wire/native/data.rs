@@ -136,6 +136,7 @@ impl NativeConnection {
         for (outcome, batches) in view.outcomes() {
             let Some(&index) = indexes.get(&outcome.partition) else { continue };
             outcomes[index] = Some(FetchedPart {
+                log_start: -1,
                 error: outcome.error,
                 readable_end: match limits.isolation {
                     Isolation::Uncommitted => outcome.high_watermark,
@@ -182,6 +183,7 @@ impl NativeConnection {
         for outcome in view.outcomes() {
             let Some(&index) = indexes.get(&outcome.partition) else { continue };
             outcomes[index] = Some(OffsetResult {
+                leader_epoch: -1,
                 error: outcome.error,
                 offset: outcome.offset,
                 timestamp: outcome.timestamp,

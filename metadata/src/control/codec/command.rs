@@ -12,7 +12,7 @@ use crate::record::{BoundaryKind, BrokerRecord, DeferredMarker, LogBoundary, Mem
 use crate::remote::TieringCommand;
 
 /// The highest command kind.
-const NEWEST: u8 = 54;
+const NEWEST: u8 = 55;
 
 impl Command {
     /// Appends the encoded command to `out`.
@@ -72,6 +72,7 @@ variants! { Command:
     52 RecoverReplicas(broker, partitions);
     53 RecoverBroker(broker);
     54 Directory(broker, epoch, command);
+    55 Link(link, command);
 }
 
 variants! { DirectoryCommand:

@@ -6,7 +6,7 @@ use super::super::{CommandError, CreatedTopic, InSyncState, Reply};
 use super::{DecodeError, Field, Fields, decode, encode, structs, variants};
 
 /// The highest reply kind.
-const NEWEST: u8 = 42;
+const NEWEST: u8 = 43;
 
 impl Reply {
     /// Appends the encoded reply to `out`.
@@ -46,6 +46,7 @@ variants! { Reply:
     40 Settings(settings);
     41 BalancerStatus(json);
     42 Balancer(result);
+    43 Link(obstacles);
 }
 
 structs! {

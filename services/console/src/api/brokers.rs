@@ -98,6 +98,30 @@ pub(crate) async fn get_balancer(request: &Request) -> Result<Response> {
 }
 
 #[derive(Serialize, ToSchema)]
+struct LinkList {
+    /// As `corelog link status --json` prints them, but with only one partition for each topic: the
+    /// first in the most serious state.
+    #[schema(value_type = Vec<Object>)]
+    links: Vec<inspect::links::LinkStatus>,
+}
+
+/// Returns the cluster links with the state and lag of their mirrors. Needs `describe` on the
+/// cluster.
+#[utoipa::path(get, path = "/links", responses((status = 200, body = LinkList)))]
+pub(crate) async fn list_links(request: &Request) -> Result<Response> {
+    let mut links = if request.admin.has_inspect().await? {
+        request.admin.links(None).await?
+    } else {
+        Vec::new()
+    };
+    for topic in links.iter_mut().flat_map(|it| &mut it.topics) {
+        topic.partitions.retain(|it| it.state == topic.state);
+        topic.partitions.truncate(1);
+    }
+    request.reply(&LinkList { links })
+}
+
+#[derive(Serialize, ToSchema)]
 struct ReassignmentList {
     /// As `corelog cluster reassign --status --json` prints them; at most 5,000.
     #[schema(value_type = Vec<Object>)]

@@ -231,6 +231,10 @@ export type LatencySummary = {
   enabled: boolean;
 };
 
+export type LinkList = {
+  links: any[];
+};
+
 export type MemberRow = {
   client_id: string;
   host: string;

@@ -173,3 +173,22 @@ export interface LagFinding {
   partition: number;
   partitions: number;
 }
+
+interface MirrorLag {
+  name: string;
+  state: string;
+  lag_records: number | null;
+  lag_ms: number | null;
+}
+
+export interface MirrorStatus extends MirrorLag {
+  phase: string;
+  partition_count: number;
+  partitions: { reason?: string }[];
+}
+
+export interface LinkStatus extends MirrorLag {
+  bootstrap: string;
+  obstacles: { subject: string; reason: string }[];
+  topics: MirrorStatus[];
+}

@@ -100,6 +100,7 @@ const ROUTES = [
   ["list_brokers", "/brokers", OBSERVERS],
   ["list_reassignments", "/reassignments", OBSERVERS],
   ["get_balancer", "/balancer", OBSERVERS],
+  ["list_links", "/links", OBSERVERS],
   ["plan_reassignment", "/reassignments/plan", OBSERVERS],
   [
     "start_reassignment",

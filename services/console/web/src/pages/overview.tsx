@@ -11,6 +11,7 @@ import type { HistoryField } from "../reports";
 import { to } from "../router";
 import { useSession } from "../session";
 import { BrokerTable } from "./brokers";
+import { Links } from "./links";
 import { CreateTopic } from "./topics";
 
 export function Overview() {
@@ -55,6 +56,7 @@ export function Overview() {
                 Traffic, latency and warnings about lagging groups need Corelog brokers.
               </p>
             )}
+            {is_corelog && brokers.data && <Links />}
             {brokers.data && (
               <Card title="Brokers">
                 <BrokerTable brokers={brokers.data.brokers} />

@@ -1,0 +1,294 @@
+//! Applies the source's responses to one partition, as `state_machines::mirror` decides.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use client::SourceFetch;
+use metadata::links::MirrorEvent;
+use metadata::remote::OFFSET_MAX;
+use protocol::batch::{
+    BatchHeader, HEADER_BYTES, LEADER_EPOCH_AT, LENGTH_AT, LENGTH_COVERS_FROM, MAGIC_AT, legacy,
+};
+use protocol::{ErrorCode, LeaderEpoch, Offset, RawBatch};
+use state_machines::mirror::{BatchAction, LocalLog, SourceLog};
+use storage::{AppendContext, AppendError, AppendOrigin, ReadError, ReadLimit};
+
+use crate::partitions::partition::Partition;
+use crate::partitions::partition::mirror::MirrorLeader;
+use crate::partitions::tiered;
+use crate::shard::Shard;
+use crate::shard::metrics::Count;
+
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+/// The longest backoff, and how often a stopped mirror is compared with its source again.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// An election on the source causes this many failures in a row, which are not logged.
+const QUIET_FAILURES: u32 = 2;
+/// The limit on the decompressed size of a message in an old format.
+const CONVERSION_BYTES_MAX: usize = 64 << 20;
+/// One conversion ends once it has produced or decompressed this much.
+const CONVERSION_STEP_BYTES: usize = 1 << 20;
+
+/// Why a partition is not being copied.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CopyError {
+    #[error("the source responded with {}: {}", .0.name(), .0.about())]
+    Source(ErrorCode),
+    #[error("the source reported invalid offsets, leader epochs or configs")]
+    InvalidResponse,
+    #[error("the source sent an invalid batch after offset {0}: {1}")]
+    InvalidBatch(i64, String),
+    #[error("cannot append to the mirror: {0}")]
+    Append(#[from] AppendError),
+    #[error("cannot read the mirror's last batch: {0}")]
+    Read(#[from] ReadError),
+}
+
+/// A read-only partition that this shard leads, for the duration of one assignment.
+#[derive(Clone)]
+pub(super) struct LedMirror {
+    shard: Rc<Shard>,
+    pub(super) partition: Rc<Partition>,
+    pub(super) state: Rc<MirrorLeader>,
+    generation: u64,
+}
+
+/// The first batch or message of `records`, if it is complete.
+fn first_entry(records: &[u8]) -> Option<&[u8]> {
+    let length = u32::from_be_bytes(*records.get(LENGTH_AT..)?.first_chunk()?);
+    records.get(..LENGTH_COVERS_FROM + length as usize)
+}
+
+fn needs_conversion(entry: &[u8]) -> bool {
+    legacy::is_message_set(entry)
+        || BatchHeader::peek(entry).is_some_and(|it| it.leader_epoch() == -1)
+}
+
+/// Converts the first entries of `records` that have an old format or no leader epoch. Returns the
+/// batches and the number of bytes that they replace.
+fn convert(records: &[u8], epoch: LeaderEpoch) -> Result<(Bytes, usize), String> {
+    let (mut out, mut at, mut decompressed) = (Vec::new(), 0, 0);
+    while let Some(entry) = first_entry(&records[at..]).filter(|it| needs_conversion(it))
+        && out.len().max(decompressed) < CONVERSION_STEP_BYTES
+    {
+        let mut budget = CONVERSION_BYTES_MAX;
+        if legacy::is_message_set(entry) {
+            legacy::convert_stored(entry, epoch, &mut budget, &mut out)
+                .map_err(|it| it.to_string())?;
+        } else {
+            out.extend(
+                [&entry[..LEADER_EPOCH_AT], &epoch.get().to_be_bytes(), &entry[MAGIC_AT..]]
+                    .concat(),
+            );
+        }
+        (at, decompressed) = (at + entry.len(), decompressed + CONVERSION_BYTES_MAX - budget);
+    }
+    Ok((out.into(), at))
+}
+
+impl LedMirror {
+    pub(super) fn all(shard: &Rc<Shard>, link: &str) -> impl Iterator<Item = Self> {
+        shard.partitions().into_iter().filter_map(move |partition| {
+            let state =
+                Rc::clone(partition.mirror().filter(|it| it.link == link && !it.is_draining)?);
+            Some(Self {
+                shard: Rc::clone(shard),
+                partition,
+                generation: state.generation.get(),
+                state,
+            })
+        })
+    }
+
+    pub(super) fn is_current(&self) -> bool {
+        self.generation == self.state.generation.get() && !self.partition.has_resigned()
+    }
+
+    /// Ends the assignment. The next one compares the logs again.
+    pub(super) fn release(&self, backoff: Option<Duration>) {
+        let state = &self.state;
+        state.generation.update(|it| it + 1);
+        state.assigned.set(None);
+        state.source_log_end.set(None);
+        state.copier.borrow_mut().reset();
+        state.retry_at.set(backoff.map(|it| self.shard.world.now() + it));
+    }
+
+    pub(super) fn fail(&self, error: &Rc<str>) {
+        if !self.is_current() {
+            return;
+        }
+        let failures = self.state.error.take().map_or(0, |it| it.1);
+        self.shard.metrics.add(Count::LinkErrors, 1);
+        if failures == QUIET_FAILURES {
+            let topic = self
+                .shard
+                .view
+                .image()
+                .topic(self.partition.id.topic)
+                .map(|it| it.name.to_string());
+            tracing::warn!(link = self.state.link, topic, partition = %self.partition.id.index, error = &**error, "a mirror cannot be copied; retrying");
+        }
+        self.state.error.replace(Some((Rc::clone(error), failures.saturating_add(1))));
+        self.release(Some((RETRY_BACKOFF * (1 << failures.min(6))).min(RECHECK_INTERVAL)));
+    }
+
+    /// Acts on the result of [`Self::verify`] or [`Self::append`].
+    pub(super) fn conclude(&self, result: Result<Option<MirrorEvent>, CopyError>) {
+        match result {
+            Err(error) => self.fail(&error.to_string().into()),
+            Ok(Some(event)) if self.is_current() => {
+                self.state.error.take();
+                self.release(Some(if matches!(event, MirrorEvent::Stop(Some(_))) {
+                    RECHECK_INTERVAL
+                } else {
+                    RETRY_BACKOFF
+                }));
+                if event != MirrorEvent::Stop(self.local().stop) {
+                    self.state.event.replace(Some(event));
+                    self.shard.replication.links.has_events.notify_one();
+                }
+            }
+            Ok(_) => {}
+        }
+    }
+
+    pub(super) fn local(&self) -> LocalLog {
+        let (image, id, log) = (self.shard.view.image(), self.partition.id, &self.partition.log);
+        let (stored, end) = (image.links().partition(id), log.log_end_offset().get());
+        LocalLog {
+            end,
+            is_empty: log.is_empty() && tiered::log_start(&self.shard, log) >= end,
+            last_epoch: log
+                .last_epoch()
+                .or_else(|| LeaderEpoch::new(image.remote_log(id)?.last()?.last_epoch())),
+            epoch: self.partition.epoch(),
+            stop: stored.and_then(|it| it.stop),
+            follows_start: stored.is_some_and(|it| !it.is_adopted)
+                && image.links().mirror(id.topic).is_some_and(|it| !it.has_own_retention()),
+            now_ms: self.shard.world.wall_ms(),
+        }
+    }
+
+    async fn last_batch(&self) -> Result<Option<BatchHeader>, ReadError> {
+        let log = &self.partition.log;
+        let Some(last) =
+            Offset::new(log.log_end_offset().get() - 1).filter(|it| *it >= log.log_start_offset())
+        else {
+            return Ok(None);
+        };
+        let read = log
+            .read(last, ReadLimit { max_bytes: 1, end: Offset::MAX, at_least_one: true })
+            .await?;
+        let header =
+            Vec::from_iter(read.slices.iter().flat_map(|it| it.iter().copied()).take(HEADER_BYTES));
+        Ok(BatchHeader::peek(&header).copied())
+    }
+
+    /// Compares the logs. `epoch_end` is the source's response for the mirror's last epoch.
+    pub(super) async fn verify(
+        &self,
+        mut source: SourceLog,
+        epoch_end: (i32, i64),
+    ) -> Result<Option<MirrorEvent>, CopyError> {
+        if source.start < 0 || source.start > source.end || source.end > OFFSET_MAX {
+            return Err(CopyError::InvalidResponse);
+        }
+        let last = self.last_batch().await?;
+        let (local, log, config) = (self.local(), &self.partition.log, self.partition.config());
+        // A log in an old format has no epochs.
+        let (epoch, end) = LeaderEpoch::new(epoch_end.0)
+            .zip(Offset::new(epoch_end.1))
+            .unwrap_or((source.epoch, Offset::MAX));
+        let shared = match local.last_epoch {
+            Some(last) if epoch >= last => end,
+            Some(_) => log
+                .epoch_end(epoch)
+                .map(|it| it.1)
+                .filter(|it| *it > log.log_start_offset())
+                .unwrap_or_default()
+                .min(end),
+            None => Offset::MAX,
+        };
+        let (image, id) = (self.shard.view.image(), self.partition.id);
+        // The source's compaction may have dropped records in favor of those that it has lost.
+        let has_all_keys =
+            !config.cleanup.compact || image.links().partition(id).is_some_and(|it| it.is_adopted);
+        let can_truncate = has_all_keys
+            && shared > log.log_start_offset()
+            && log.can_truncate_committed(shared)
+            && image.remote_log(id).is_none_or(|it| it.next() <= shared.get());
+        let own_ms = i64::try_from(config.delete_retention_ms).unwrap_or(i64::MAX);
+        let is_overridden = image
+            .links()
+            .mirror(id.topic)
+            .is_some_and(|it| it.is_overridden("delete.retention.ms"));
+        source.delete_retention_ms = if is_overridden {
+            own_ms.max(source.delete_retention_ms)
+        } else {
+            own_ms.min(source.delete_retention_ms)
+        };
+        let verified = self.is_current().then(|| {
+            self.state.copier.borrow_mut().verify(&local, source, shared.get(), can_truncate, last)
+        });
+        Ok(verified.and_then(Result::err).map(|stop| MirrorEvent::Stop(Some(stop))))
+    }
+
+    /// Appends the batches of the response to a fetch that was sent at `sent_ms`.
+    pub(super) async fn append(
+        &self,
+        fetched: SourceFetch,
+        sent_ms: i64,
+    ) -> Result<Option<MirrorEvent>, CopyError> {
+        let (SourceFetch { start, end, mut records }, copier) = (fetched, &self.state.copier);
+        if !(0..=OFFSET_MAX).contains(&end) || start > end {
+            return Err(CopyError::InvalidResponse);
+        }
+        let (mut local, mut converted) = (self.local(), Bytes::new());
+        copier.borrow_mut().progress(self.partition.high_watermark());
+        copier.borrow_mut().on_response(&local, start, end, sent_ms);
+        while self.is_current() {
+            let (position, is_converted) = (local.end, !converted.is_empty());
+            let invalid = |reason: String| CopyError::InvalidBatch(position, reason);
+            let rest = if is_converted { &mut converted } else { &mut records };
+            let Some(entry) = first_entry(rest) else {
+                self.state.error.take();
+                return Ok(copier.borrow_mut().after_response(&local));
+            };
+            if needs_conversion(entry) {
+                let (input, epoch) = (records.clone(), local.last_epoch.unwrap_or_default());
+                let result = self.shard.world.blocking(move || convert(&input, epoch)).await;
+                let (batches, used) =
+                    result.unwrap_or_else(|it| Err(it.to_string())).map_err(invalid)?;
+                (converted, records) = (batches, records.slice(used..));
+                continue;
+            }
+            let (bytes, batch) =
+                (entry.len(), RawBatch(entry).check().map_err(|it| invalid(it.to_string()))?);
+            let action = copier.borrow_mut().on_batch(&local, batch.header(), is_converted);
+            match action {
+                BatchAction::Append => {
+                    let context = AppendContext {
+                        epoch: local.epoch,
+                        now_ms: local.now_ms,
+                        origin: AppendOrigin::Replica,
+                        max_timestamp: None,
+                    };
+                    local.end = self.partition.log.append(&batch, context)?.next_offset.get();
+                    (local.is_empty, local.last_epoch) =
+                        (false, LeaderEpoch::new(batch.header().leader_epoch()));
+                    self.shard.metrics.add(Count::LinkBytes, bytes as u64);
+                    self.partition.traffic.appended(bytes, batch.record_count());
+                }
+                BatchAction::Skip => {}
+                BatchAction::Report(event) => return Ok(Some(event)),
+                BatchAction::Invalid(reason) => return Err(invalid(reason.to_owned())),
+            }
+            bytes::Buf::advance(rest, bytes);
+            self.shard.wait_for_capacity().await;
+            self.shard.world.yield_if_needed().await;
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,272 @@
+//! One connection to a broker of the source, and the partitions that are copied through it.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+use client::{ClientError, FetchLimits, Isolation, SourceConnection, SourcePartition};
+use futures_util::future::try_join4;
+use metadata::links::MirrorState;
+use protocol::LeaderEpoch;
+use runtime::ShardId;
+use runtime::sync::Semaphore;
+use state_machines::mirror::SourceLog;
+
+use super::copy::{CopyError, LedMirror};
+use super::{LinkContext, LinkError};
+use crate::partitions::partition::Partition;
+use crate::shard::Shard;
+
+/// The requests that a link has in flight on one shard. This bounds the memory for responses.
+pub(super) const CONCURRENT_MAX: u64 = 12;
+/// The size of a fetch doubles within this range while responses take less than [`FAST`].
+const FETCH_BYTES: std::ops::Range<u64> = 256 << 10..8 << 20;
+const FAST: Duration = Duration::from_secs(1);
+const FETCH_WAIT_MS: u64 = 500;
+/// A fetch costs time for each partition, so one with many starts only this often.
+const INTERVAL_PER_PARTITION: Duration = Duration::from_micros(50);
+/// The least time for a fetch that appends nothing, in case the source does not wait.
+const IDLE_INTERVAL: Duration = Duration::from_millis(20);
+/// How long a fetch waits for the followers to receive the response before the last.
+const COMMIT_WAIT: Duration = Duration::from_secs(1);
+pub(super) const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+
+type Entry = Rc<(LedMirror, SourcePartition)>;
+
+/// Lives until it has no partitions or its connection fails.
+pub(super) struct Fetcher {
+    context: Rc<LinkContext>,
+    turns: Rc<Semaphore>,
+    entries: RefCell<Vec<Entry>>,
+}
+
+fn fetch_offset(mirror: &LedMirror) -> Option<i64> {
+    let end = mirror.partition.log.log_end_offset().get();
+    mirror.state.copier.borrow().fetch_offset(end).filter(|_| mirror.is_current())
+}
+
+impl Fetcher {
+    pub(super) fn start(
+        context: &Rc<LinkContext>,
+        address: &str,
+        turns: &Rc<Semaphore>,
+    ) -> Rc<Self> {
+        let new = Rc::new(Self {
+            context: Rc::clone(context),
+            turns: Rc::clone(turns),
+            entries: RefCell::default(),
+        });
+        let (this, address) = (Rc::clone(&new), address.to_owned());
+        context.spawn(async move {
+            if let Err(error) = this.run(&address).await {
+                let error = LinkError::from(error).to_string().into();
+                this.entries.take().iter().for_each(|it| it.0.fail(&error));
+            }
+        });
+        new
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.entries.borrow().len()
+    }
+
+    pub(super) fn add(&self, mirror: LedMirror, source: SourcePartition) {
+        self.entries.borrow_mut().push(Rc::new((mirror, source)));
+    }
+
+    fn select(&self, is_wanted: impl Fn(&LedMirror) -> bool) -> Vec<Entry> {
+        self.entries
+            .borrow()
+            .iter()
+            .filter(|it| it.0.is_current() && is_wanted(&it.0))
+            .cloned()
+            .collect()
+    }
+
+    async fn run(&self, address: &str) -> Result<(), ClientError> {
+        let (shard, world) = (&self.context.shard, &self.context.shard.world);
+        let connection = self.context.source.connect(address).await?;
+        let rate = Some(self.context.link.bytes_per_second).filter(|it| *it > 0);
+        let (mut fetch_bytes, mut uncommitted, mut ends_read) =
+            (FETCH_BYTES.start, Vec::new(), world.now());
+        loop {
+            self.entries.borrow_mut().retain(|it| it.0.is_current());
+            if self.len() == 0 {
+                return Ok(());
+            }
+            shard.wait_for_capacity().await;
+            let turn = self.turns.acquire(1).await;
+            self.verify(&connection).await?;
+            let (began, mut appended) = (world.now(), Vec::new());
+            let bytes = self
+                .fetch(
+                    &connection,
+                    fetch_bytes.min(rate.map_or(u64::MAX, |it| it.div_ceil(4))),
+                    &mut appended,
+                )
+                .await?;
+            let took = world.now().since(began);
+            if began.since(ends_read) >= FAST / 2 {
+                ends_read = began;
+                self.read_log_ends(&connection).await?;
+            }
+            drop(turn);
+            if took > 4 * FAST {
+                fetch_bytes = (fetch_bytes / 2).max(FETCH_BYTES.start);
+            } else if took < FAST && bytes >= fetch_bytes / 2 {
+                fetch_bytes = (fetch_bytes * 2).min(FETCH_BYTES.end);
+            }
+            let interval = match bytes {
+                _ if appended.is_empty() => {
+                    IDLE_INTERVAL.max(INTERVAL_PER_PARTITION * self.len() as u32)
+                }
+                bytes if bytes < FETCH_BYTES.start => INTERVAL_PER_PARTITION * self.len() as u32,
+                _ => Duration::ZERO,
+            };
+            let throttled = match rate {
+                Some(rate) => {
+                    self.throttle(Duration::from_secs_f64(bytes as f64 / rate as f64)).await
+                }
+                None => Duration::ZERO,
+            };
+            world.sleep(interval.saturating_sub(took).max(throttled)).await;
+            // Otherwise a long copy would outrun the followers until they leave the ISR.
+            let previous = std::mem::replace(&mut uncommitted, appended);
+            let committed = async {
+                for (partition, end) in previous.iter().filter(|it| it.0.has_min_isr()) {
+                    partition.on_high_watermark(end - 1).await;
+                }
+            };
+            let _in_time = world.timeout(COMMIT_WAIT, committed).await;
+        }
+    }
+
+    /// Charges the link's rate limit, and returns how long to wait.
+    async fn throttle(&self, cost: Duration) -> Duration {
+        if cost.is_zero() {
+            return cost;
+        }
+        let name = self.context.name.clone();
+        let wait = self.context.shard.on(ShardId(0), move |first: Rc<Shard>| async move {
+            let (now, mut all) =
+                (first.world.now(), first.replication.links.throttled_until.borrow_mut());
+            let until = all.entry(name).or_insert(now);
+            *until = now.max(*until) + cost;
+            // The next fetch takes time as well.
+            until.since(now).saturating_sub(FAST / 4)
+        });
+        wait.await.unwrap_or(cost)
+    }
+
+    async fn verify(&self, connection: &SourceConnection) -> Result<(), ClientError> {
+        let new = self.select(|it| fetch_offset(it).is_none());
+        if new.is_empty() {
+            return Ok(());
+        }
+        let last_epoch = |it: &Entry| {
+            it.0.local().last_epoch.map_or(i32::MAX, LeaderEpoch::get).min(it.1.leader_epoch)
+        };
+        let epochs = Vec::from_iter(new.iter().map(|it| (&it.1, last_epoch(it))));
+        let names = Vec::from_iter(BTreeSet::from_iter(new.iter().map(|it| it.1.topic.name())));
+        let offsets = |timestamp| connection.offsets(timestamp, new.iter().map(|it| &it.1));
+        let configs = connection.configs(&names, &["delete.retention.ms"]);
+        let (epoch_ends, starts, ends, configs) =
+            try_join4(connection.epoch_ends(&epochs), offsets(EARLIEST), offsets(LATEST), configs)
+                .await?;
+        let configs = BTreeMap::from_iter(names.iter().copied().zip(configs));
+        for (at, entry) in new.iter().enumerate() {
+            let (mirror, source) = &**entry;
+            let reported = || {
+                let configs = configs[source.topic.name()].as_ref().map_err(|code| *code)?;
+                let log = SourceLog {
+                    start: starts[at]?.1,
+                    end: ends[at]?.1,
+                    epoch: LeaderEpoch::new(source.leader_epoch).unwrap_or_default(),
+                    delete_retention_ms: configs
+                        .values()
+                        .find_map(|it| it.parse().ok())
+                        .unwrap_or(0),
+                    has_id: !source.topic.id().is_zero(),
+                };
+                Ok((log, epoch_ends[at]?))
+            };
+            mirror.conclude(match reported() {
+                Ok((log, epoch_end)) => mirror.verify(log, epoch_end).await,
+                Err(code) => Err(CopyError::Source(code)),
+            });
+            self.context.shard.world.yield_if_needed().await;
+        }
+        Ok(())
+    }
+
+    /// Returns the bytes received, and lists the partitions that have grown with their new ends.
+    async fn fetch(
+        &self,
+        connection: &SourceConnection,
+        bytes_max: u64,
+        appended: &mut Vec<(Rc<Partition>, i64)>,
+    ) -> Result<u64, ClientError> {
+        let (world, entries) =
+            (&self.context.shard.world, self.select(|it| fetch_offset(it).is_some()));
+        if entries.is_empty() {
+            return Ok(0);
+        }
+        // Each fetcher holds the semaphore, and must get its turn within the usual wait.
+        let wait_ms = FETCH_WAIT_MS * CONCURRENT_MAX
+            / (Rc::strong_count(&self.turns) as u64).max(CONCURRENT_MAX);
+        let limits = FetchLimits {
+            isolation: Isolation::Uncommitted,
+            wait_ms: wait_ms as i32,
+            bytes_min: 1,
+            bytes_max: bytes_max as i32,
+            partition_bytes_max: FETCH_BYTES.end as i32,
+        };
+        let (sent_ms, mut bytes, mut last_served) = (world.wall_ms(), 0, None);
+        let results = connection
+            .fetch(limits, entries.iter().map(|it| (&it.1, fetch_offset(&it.0).unwrap_or(0))))
+            .await?;
+        for (entry, result) in entries.iter().zip(results).filter(|it| it.0.0.is_current()) {
+            let (mirror, log) = (&entry.0, &entry.0.partition.log);
+            let (before, received) =
+                (log.log_end_offset(), result.as_ref().map_or(0, |it| it.records.len()));
+            bytes += received as u64;
+            mirror.conclude(match result {
+                Ok(fetched) => mirror.append(fetched, sent_ms).await,
+                Err(code) => Err(CopyError::Source(code)),
+            });
+            if log.log_end_offset() > before {
+                appended.push((Rc::clone(&mirror.partition), log.log_end_offset().get()));
+                last_served = Some(entry);
+            }
+            world.yield_if_needed().await;
+        }
+        // Without a fetch session, the source serves the partitions in the order of the request.
+        let mut all = self.entries.borrow_mut();
+        let served = last_served.and_then(|last| all.iter().position(|it| Rc::ptr_eq(it, last)));
+        all.rotate_left(served.map_or(0, |it| it + 1));
+        Ok(bytes)
+    }
+
+    /// A promotion also waits for the records that the source has acknowledged but not committed.
+    async fn read_log_ends(&self, connection: &SourceConnection) -> Result<(), ClientError> {
+        let image = self.context.shard.view.image();
+        let entries = self.select(|it| {
+            image
+                .links()
+                .mirror(it.partition.id.topic)
+                .is_some_and(|it| it.state == MirrorState::Promoting)
+        });
+        if !entries.is_empty() {
+            let ends = connection
+                .epoch_ends(&Vec::from_iter(entries.iter().map(|it| (&it.1, it.1.leader_epoch))))
+                .await?;
+            entries
+                .iter()
+                .zip(ends)
+                .for_each(|(it, end)| it.0.state.source_log_end.set(end.ok().map(|it| it.1)));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,375 @@
+//! Copies a source's topics, partitions, configs and ACLs, and watches it after a promotion.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+use client::{ClientError, SourceConnection, SourceMetadata, SourcePartition, TopicView};
+use inspect::links::{Obstacle, SyncReport};
+use metadata::acl::{Acl, Operation, Pattern, Permission, ResourceType};
+use metadata::config::{canonical, check_topic_configs, topic_key};
+use metadata::image::ConfigMap;
+use metadata::links::{
+    COPIED_CONFIGS, Link, LinkCommand, MirrorEvent, Progress, RETENTION_CONFIGS, SourceTopic,
+};
+use metadata::record::BrokerState;
+use metadata::{Image, topic_name};
+use protocol::{ErrorCode, LeaderEpoch, TopicPartition};
+
+use super::events::EVENTS_PER_COMMAND;
+use super::{LinkContext, LinkError, fetcher, note, obstacle, send};
+
+pub(super) const TASK: &str = "the list of topics";
+const INTERVAL: Duration = Duration::from_secs(5);
+/// The interval grows by this for each mirror, up to [`INTERVAL_MAX`].
+const INTERVAL_PER_TOPIC: Duration = Duration::from_millis(25);
+const INTERVAL_MAX: Duration = Duration::from_secs(30);
+const TOPICS_PER_REQUEST: usize = 200;
+const PARTITIONS_PER_COMMAND: u32 = 2_000;
+const ACLS_PER_COMMAND: usize = 40;
+const OBSTACLES_MAX: usize = 1_000;
+/// For how long after a promotion the source is checked for new records.
+pub(super) const WATCH_MS: i64 = 24 * 3_600_000;
+
+/// How [`sync`] treats the source's topics.
+#[derive(Clone, Copy, Default)]
+pub(super) struct SyncOptions {
+    pub(super) adopt: bool,
+    pub(super) is_dry_run: bool,
+}
+
+/// The serving broker with the lowest id does the work.
+pub(super) async fn run(context: Rc<LinkContext>) {
+    let shard = &context.shard;
+    loop {
+        let image = shard.view.image();
+        let mirrors = image.links().mirrors_of(&context.name).count() as u32;
+        let mut result = Ok(Vec::new());
+        if image
+            .brokers()
+            .find(|it| it.state == BrokerState::Serving)
+            .is_some_and(|it| it.broker == shard.node.broker_id)
+        {
+            result = sync(&context, SyncOptions::default()).await.map(|it| it.obstacles);
+            // The source of a promoted topic is expected to go away.
+            let _unreachable = watch(&context).await;
+        }
+        note(shard, &context.name, TASK, result);
+        drop(image);
+        shard.world.sleep((INTERVAL + INTERVAL_PER_TOPIC * mirrors).min(INTERVAL_MAX)).await;
+    }
+}
+
+async fn any_broker(
+    context: &LinkContext,
+    found: &SourceMetadata,
+) -> Result<SourceConnection, ClientError> {
+    let mut result = Err(ClientError::Config("it lists no brokers".to_owned()));
+    for address in found.brokers.values().take(3) {
+        result = context.source.shared(address).await;
+        if result.is_ok() {
+            break;
+        }
+    }
+    result
+}
+
+fn describe(
+    topic: &TopicView,
+    configs: Result<ConfigMap, ErrorCode>,
+) -> Result<SourceTopic, String> {
+    let mut configs = configs.map_err(|code| {
+        format!("Its configs cannot be read, which needs DescribeConfigs: {}.", code.name())
+    })?;
+    // Older releases of Kafka allow smaller segments, for example.
+    configs.retain(|key, value| {
+        if key.starts_with("retention.") && value.parse::<i64>().is_ok_and(i64::is_negative) {
+            *value = "-1".to_owned();
+        }
+        check_topic_configs(&[(key.clone(), value.clone())].into()).is_ok()
+    });
+    configs.iter_mut().for_each(|(key, value)| *value = canonical(topic_key(key), value));
+    if let Some(key) = RETENTION_CONFIGS.iter().find(|it| !configs.contains_key(**it)) {
+        return Err(format!("The source has no valid value for its {key}."));
+    }
+    let epochs = topic.partitions.iter().filter_map(|it| LeaderEpoch::new(it.leader_epoch));
+    Ok(SourceTopic {
+        name: topic.name().to_owned(),
+        id: topic.id(),
+        partitions: topic.partitions.len() as u32,
+        replication_factor: topic
+            .partitions
+            .iter()
+            .filter_map(|it| it.replicas.len().try_into().ok())
+            .min()
+            .unwrap_or(1),
+        leader_epoch: epochs
+            .max()
+            .ok_or("The source reports no leader epochs; it must be Kafka 2.4 or later.")?,
+        configs,
+    })
+}
+
+fn is_current(image: &Image, link: &str, source: &SourceTopic) -> bool {
+    let Some(topic) = image.topic_by_name(&source.name) else { return false };
+    image.links().mirror(topic.id).is_some_and(|it| {
+        (it.link.as_str(), it.source_id) == (link, source.id)
+            && topic.partitions.len() >= source.partitions as usize
+            && source
+                .configs
+                .iter()
+                .all(|(key, value)| it.is_overridden(key) || topic.configs.get(key) == Some(value))
+    })
+}
+
+/// Makes this cluster's mirrors and ACLs agree with the source.
+pub(super) async fn sync(
+    context: &LinkContext,
+    options: SyncOptions,
+) -> Result<SyncReport, LinkError> {
+    let (LinkContext { shard, name, link, source }, SyncOptions { adopt, is_dry_run }) =
+        (context, options);
+    let mut report = SyncReport::default();
+    if !is_dry_run
+        && shard.view.image().links().all().get(name).is_none_or(|it| it.state.is_promoted())
+    {
+        return Ok(report);
+    }
+    let found = source.metadata(None).await?;
+    let connection = any_broker(context, &found).await?;
+    // First, because a topic without ACLs may be open to everyone.
+    if link.copies_acls {
+        match sync_acls(context, &connection, is_dry_run).await {
+            Err(error) if is_dry_run => report.obstacles.push(obstacle("the ACLs", &error)),
+            result => report.obstacles = result?,
+        }
+    }
+    let is_internal = |name: &str| topic_name::is_internal(name) || name == "__remote_log_metadata";
+    let external = found
+        .topics
+        .iter()
+        .filter(|(name, it)| !is_internal(name) && !it.as_ref().is_ok_and(|it| it.is_internal));
+    let selected = context
+        .select(external.map(|it| it.0.to_string()).collect(), &link.topics, &link.exclude)
+        .await?;
+    let (image, mut names) =
+        (shard.view.image(), BTreeSet::from_iter(selected.iter().map(String::as_str)));
+    // A mirror stays one if the expressions change.
+    for (topic, mirror) in
+        image.links().mirrors_of(name).filter_map(|(id, it)| Some((image.topic(id)?, it)))
+    {
+        match !mirror.state.is_promoted() && found.topics.contains_key(&topic.name) {
+            true => names.insert(&topic.name),
+            false => names.remove(&*topic.name),
+        };
+    }
+    for names in Vec::from_iter(names).chunks(TOPICS_PER_REQUEST) {
+        let (mut changed, mut obstacles) = (Vec::new(), Vec::new());
+        for (topic, configs) in names.iter().zip(connection.configs(names, &COPIED_CONFIGS).await?)
+        {
+            let view = found.topics[*topic].as_ref().map_err(ToString::to_string);
+            match topic_name::check(topic)
+                .map_err(|it| it.to_string())
+                .and(view)
+                .and_then(|it| describe(it, configs))
+            {
+                Ok(described) => {
+                    changed.extend(Some(described).filter(|it| !is_current(&image, name, it)));
+                }
+                Err(reason) => obstacles.push(obstacle(topic, &reason)),
+            }
+            shard.world.yield_if_needed().await;
+        }
+        while !changed.is_empty() {
+            let mut partitions = 0;
+            let count = changed
+                .iter()
+                .take_while(|it| {
+                    partitions += it.partitions;
+                    partitions <= PARTITIONS_PER_COMMAND
+                })
+                .count();
+            let topics = Vec::from_iter(changed.drain(..count.max(1)));
+            let command = match is_dry_run {
+                true => LinkCommand::DryRun(Box::new(Link::clone(link)), topics, adopt),
+                false => LinkCommand::Mirror { revision: link.revision, topics, adopt },
+            };
+            obstacles.extend(send(shard, name, command).await?);
+        }
+        report.topics.extend(
+            names
+                .iter()
+                .filter(|name| obstacles.iter().all(|it| it.subject != **name))
+                .map(|it| (*it).to_owned()),
+        );
+        report.obstacles.extend(obstacles);
+    }
+    // A promotion must see the obstacles of existing mirrors.
+    report.obstacles.sort_by_key(|it| {
+        image.topic_id(&it.subject).and_then(|id| image.links().mirror(id)).is_none()
+    });
+    report.obstacles.truncate(OBSTACLES_MAX);
+    if is_dry_run {
+        check_reads(context, &found, &mut report).await;
+    }
+    Ok(report)
+}
+
+/// Adds the brokers that cannot be reached, and the topics that may not be read, to a dry run.
+async fn check_reads(context: &LinkContext, found: &SourceMetadata, report: &mut SyncReport) {
+    let topics = Vec::from_iter(
+        report.topics.iter().filter_map(|it| found.topics.get(it.as_str())?.as_ref().ok()),
+    );
+    let check = async |(id, address): (&i32, &String)| {
+        let led =
+            topics.iter().filter(|it| it.partition(0).is_some_and(|it| it.leader == Some(*id)));
+        let led = Vec::from_iter(led.map(|it| SourcePartition {
+            topic: Rc::clone(it),
+            index: 0,
+            leader_epoch: -1,
+        }));
+        let limits = client::FetchLimits {
+            isolation: client::Isolation::Uncommitted,
+            wait_ms: 0,
+            bytes_min: 0,
+            bytes_max: 1,
+            partition_bytes_max: 1,
+        };
+        let fetched = async {
+            context
+                .source
+                .connect(address)
+                .await?
+                .fetch(limits, led.iter().map(|it| (it, i64::MAX)))
+                .await
+        };
+        match fetched.await {
+            Ok(results) => {
+                let denied = led
+                    .iter()
+                    .zip(results)
+                    .filter(|it| matches!(it.1, Err(ErrorCode::TopicAuthorizationFailed)));
+                denied
+                    .map(|it| obstacle(it.0.topic.name(), &"The link's user lacks Read on it."))
+                    .collect()
+            }
+            Err(error) => vec![obstacle(&format!("broker {id}"), &error)],
+        }
+    };
+    let obstacles = futures_util::future::join_all(found.brokers.iter().map(check)).await.concat();
+    let denied = BTreeSet::from_iter(obstacles.iter().map(|it| &it.subject));
+    report.topics.retain(|it| !denied.contains(it));
+    report.obstacles.extend(obstacles.into_iter().take(OBSTACLES_MAX - report.obstacles.len()));
+}
+
+async fn sync_acls(
+    context: &LinkContext,
+    connection: &SourceConnection,
+    is_dry_run: bool,
+) -> Result<Vec<Obstacle>, LinkError> {
+    let LinkContext { shard, name, link, .. } = context;
+    let listed = connection.acls().await?;
+    let is_named = |it: &Acl| {
+        it.resource == ResourceType::Topic && it.pattern == Pattern::Literal && it.name != "*"
+    };
+    let named = listed.iter().filter(|it| is_named(it)).map(|it| it.name.clone()).collect();
+    let selected = BTreeSet::from_iter(context.select(named, &link.topics, &link.exclude).await?);
+    let (image, mut wanted) = (shard.view.image(), BTreeSet::new());
+    let is_linked = |topic: &str| match image.topic_id(topic) {
+        Some(id) => image.links().mirror(id).is_some_and(|it| it.link == *name),
+        None => selected.contains(topic) && !topic_name::is_internal(topic),
+    };
+    for acl in listed {
+        // The source must not be able to make itself an administrator of this cluster.
+        let is_wanted = match acl.resource {
+            ResourceType::Topic => !is_named(&acl) || is_linked(&acl.name),
+            ResourceType::Group | ResourceType::TransactionalId => true,
+            _ => acl.entry.operation == Operation::IdempotentWrite,
+        };
+        wanted.extend(is_wanted.then_some(acl));
+        shard.world.yield_if_needed().await;
+    }
+    let added = wanted.iter().map(|it| (!image.acls().contains(it)).then(|| (it.clone(), true)));
+    let removed =
+        image.links().acl_owners().iter().map(|(it, owner)| {
+            (owner == name && !wanted.contains(it)).then(|| (it.clone(), false))
+        });
+    let mut changes =
+        Vec::from_iter(shard.world.collect(removed.chain(added)).await.into_iter().flatten());
+    // No state in between allows more than the states before and after.
+    changes.sort_by_key(|(acl, is_added)| *is_added == (acl.entry.permission == Permission::Allow));
+    let mut obstacles = Vec::new();
+    for changes in changes.chunks(ACLS_PER_COMMAND).filter(|_| !is_dry_run) {
+        obstacles.extend(
+            send(shard, name, LinkCommand::ChangeAcls(link.revision, changes.to_vec())).await?,
+        );
+    }
+    Ok(obstacles)
+}
+
+/// Stores the source's end offsets for recently promoted topics. They show forgotten producers, and
+/// the whole loss of a failover once the source is back.
+async fn watch(context: &LinkContext) -> Result<(), LinkError> {
+    let (image, contact_ms) = (context.shard.view.image(), context.shard.world.wall_ms());
+    let recent = image
+        .links()
+        .mirrors_of(&context.name)
+        .filter(|(_, it)| it.state.is_promoted() && contact_ms - it.since_ms < WATCH_MS);
+    let recent = Vec::from_iter(recent.filter_map(|(id, it)| Some((image.topic(id)?, it))));
+    if recent.is_empty() {
+        return Ok(());
+    }
+    let (found, mut by_leader) =
+        (context.source.metadata(None).await?, BTreeMap::<_, Vec<_>>::new());
+    for (local, mirror) in recent {
+        let Some(Ok(topic)) = found.topics.get(&local.name) else { continue };
+        for ((index, own), it) in
+            local.indexed().zip(&topic.partitions).filter(|_| topic.id() == mirror.source_id)
+        {
+            let Some(address) = it.leader.and_then(|id| found.brokers.get(&id)) else { continue };
+            let partition = SourcePartition {
+                topic: Rc::clone(topic),
+                index: index.get(),
+                leader_epoch: it.leader_epoch,
+            };
+            by_leader.entry(address).or_default().push((
+                TopicPartition { topic: local.id, index },
+                own.leader_epoch,
+                mirror.since_ms,
+                partition,
+            ));
+        }
+    }
+    for (address, led) in by_leader
+        .iter()
+        .flat_map(|(address, all)| all.chunks(EVENTS_PER_COMMAND).map(move |it| (address, it)))
+    {
+        let ends = context
+            .source
+            .shared(address)
+            .await?
+            .offsets(fetcher::LATEST, led.iter().map(|it| &it.3))
+            .await?;
+        let events = Vec::from_iter(led.iter().zip(ends).filter_map(
+            |((id, own_epoch, promoted_ms, source), end)| {
+                let ((epoch, end), stored) = (end.ok()?, image.links().partition(*id)?);
+                // After a failback has begun, the source is a mirror, and its records come from
+                // here.
+                let is_copy = epoch < source.leader_epoch
+                    && !(0..stored.promotion.as_ref()?.epoch.get()).contains(&epoch);
+                let is_new = Some(end) > stored.progress.source_end
+                    || stored.progress.contact_ms < *promoted_ms;
+                let progress = Progress {
+                    source_end: stored.progress.source_end.max(Some(end.max(0))),
+                    contact_ms,
+                    ..stored.progress
+                };
+                (is_new && !is_copy).then_some((*id, *own_epoch, MirrorEvent::Progress(progress)))
+            },
+        ));
+        if !events.is_empty() {
+            send(&context.shard, &context.name, LinkCommand::Report(events)).await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,380 @@
+//! Stores cluster links, and creates and updates their mirrors and ACLs.
+
+use std::rc::Rc;
+
+use metadata::acl::{Acl, Permission};
+use metadata::control::{AlterConfigs, OperationKind};
+use metadata::image::ConfigMap;
+use metadata::links::{
+    COPIED_CONFIGS, Link, LinkCommand, LinkRecord, Mirror, MirrorPartition, MirrorState, Progress,
+    SOURCE_EPOCH_MAX, SourceTopic, Truncation,
+};
+use metadata::{Record, Resource, Topic, topic_name};
+use protocol::{ErrorCode, LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
+
+use super::mirrors::raised;
+use super::tiering::invalid;
+use super::{CommandError, Draft, PARTITIONS_PER_REQUEST};
+
+const LINKS_MAX: usize = 32;
+
+type Obstacles = Vec<(String, String)>;
+
+impl Draft<'_> {
+    pub(super) fn add_link_record(&mut self, record: LinkRecord) {
+        self.add_record(Record::Link(record));
+    }
+
+    pub(super) fn change_link(
+        &mut self,
+        name: &str,
+        command: LinkCommand,
+    ) -> Result<Obstacles, CommandError> {
+        match command {
+            LinkCommand::Create(link) => self.create_link(name, link)?,
+            LinkCommand::DryRun(link, topics, adopt) => {
+                self.create_link(name, link)?;
+                let obstacles = self.mirror_topics(name, &*self.link(name, None)?, topics, adopt);
+                self.records.clear();
+                return Ok(obstacles);
+            }
+            LinkCommand::Alter(mut link) => {
+                link.state = self.link(name, Some(link.revision))?.state;
+                self.store_link(name, link)?;
+            }
+            LinkCommand::Delete => self.delete_link(name)?,
+            LinkCommand::Mirror { revision, topics, adopt } => {
+                return Ok(self.mirror_topics(
+                    name,
+                    &*self.link(name, Some(revision))?,
+                    topics,
+                    adopt,
+                ));
+            }
+            LinkCommand::ChangeAcls(revision, changes) => {
+                if !self.link(name, Some(revision))?.state.is_promoted() {
+                    return self.change_copied_acls(name, changes);
+                }
+            }
+            LinkCommand::SetState { topics, state, partitions } => {
+                self.set_mirror_states(name, &topics, state, partitions)?;
+            }
+            LinkCommand::Resync(topics) => self.resync(name, &topics)?,
+            LinkCommand::Report(events) => events
+                .into_iter()
+                .for_each(|(id, epoch, event)| self.on_mirror_event(id, epoch, event)),
+        }
+        Ok(Vec::new())
+    }
+
+    pub(super) fn link(&self, name: &str, revision: Option<i64>) -> Result<Rc<Link>, CommandError> {
+        match self.image.links().all().get(name) {
+            Some(link) if revision.is_none_or(|it| it == link.revision) => Ok(Rc::clone(link)),
+            Some(_) => Err(invalid("The link was changed in the meantime; try again.")),
+            None => Err(CommandError::new(
+                ErrorCode::ResourceNotFound,
+                format!("Link '{name}' does not exist."),
+            )),
+        }
+    }
+
+    fn create_link(&mut self, name: &str, link: Box<Link>) -> Result<(), CommandError> {
+        if self.image.links().all().contains_key(name) {
+            return Err(CommandError::new(
+                ErrorCode::DuplicateResource,
+                format!("Link '{name}' already exists."),
+            ));
+        }
+        if self.image.links().all().len() >= LINKS_MAX {
+            return Err(invalid(format!("A cluster has at most {LINKS_MAX} links.")));
+        }
+        self.store_link(name, link)
+    }
+
+    fn store_link(&mut self, name: &str, mut link: Box<Link>) -> Result<(), CommandError> {
+        link.configs = self.check_config_map(link.configs)?;
+        link.revision = self.image.version().get();
+        self.add_link_record(LinkRecord::Link(name.to_owned(), Some(link)));
+        Ok(())
+    }
+
+    fn check_config_map(&self, configs: ConfigMap) -> Result<ConfigMap, CommandError> {
+        self.check_configs(&Vec::from_iter(
+            configs.into_iter().map(|(key, value)| (key, Some(value))),
+        ))
+    }
+
+    fn delete_link(&mut self, name: &str) -> Result<(), CommandError> {
+        self.link(name, None)?;
+        if let Some(topic) = self.read_only_mirrors(name, &[])?.first() {
+            return Err(invalid(format!(
+                "Topic '{}' is still a mirror. Promote or delete the link's mirrors first.",
+                topic.name
+            )));
+        }
+        let before = self.image.clone();
+        for (id, mirror) in before.links().mirrors_of(name) {
+            let mut mirror = Mirror { link: String::new(), ..mirror.clone() };
+            // Nothing else could make it writable after a restore.
+            if let Some(deleted) = before.deleted_topic(id).filter(|_| !mirror.state.is_promoted())
+            {
+                self.promote_partitions(&deleted.topic);
+                mirror.state = MirrorState::Promoted { is_forced: true };
+            }
+            self.add_link_record(LinkRecord::Mirror(id, mirror));
+        }
+        self.add_link_record(LinkRecord::Link(name.to_owned(), None));
+        Ok(())
+    }
+
+    fn mirror_topics(
+        &mut self,
+        name: &str,
+        link: &Link,
+        topics: Vec<SourceTopic>,
+        adopt: bool,
+    ) -> Obstacles {
+        let topics = topics.into_iter().filter(|_| !link.state.is_promoted());
+        topics
+            .filter_map(|it| {
+                self.mirror_topic(name, link, &it, adopt)
+                    .err()
+                    .map(|error| (it.name, error.message))
+            })
+            .collect()
+    }
+
+    fn mirror_topic(
+        &mut self,
+        name: &str,
+        link: &Link,
+        source: &SourceTopic,
+        adopt: bool,
+    ) -> Result<(), CommandError> {
+        if topic_name::is_internal(&source.name)
+            || source.partitions == 0
+            || source.leader_epoch.get() > SOURCE_EPOCH_MAX
+        {
+            return Err(invalid(
+                "It is internal, has no partitions, or has too high a leader epoch.",
+            ));
+        }
+        let local = self.image.topic_by_name(&source.name).cloned();
+        let known = local
+            .as_ref()
+            .and_then(|it| self.image.links().mirror(it.id))
+            .filter(|it| it.link == name)
+            .cloned();
+        let id = match (&local, &known) {
+            // The leaders report a replaced topic.
+            (_, Some(it))
+                if it.state.is_promoted()
+                    || ![TopicId::ZERO, source.id].contains(&it.source_id) =>
+            {
+                return Ok(());
+            }
+            (Some(topic), Some(_)) => topic.id,
+            (Some(topic), None) => self.check_adoption(topic, source, adopt).map(|()| topic.id)?,
+            (None, _) => self.id_of_new_mirror(name, source)?,
+        };
+        let mut mirror = known.clone().unwrap_or_else(|| Mirror {
+            link: name.to_owned(),
+            source_id: source.id,
+            state: link.state,
+            since_ms: self.now_ms,
+            overrides: link
+                .configs
+                .keys()
+                .filter(|it| COPIED_CONFIGS.contains(&it.as_str()))
+                .cloned()
+                .collect(),
+        });
+        mirror.source_id = source.id;
+        let before = local.as_ref().map(|it| it.configs.clone()).unwrap_or_default();
+        let mut configs = before.clone();
+        configs
+            .extend(source.configs.clone().into_iter().filter(|it| !mirror.is_overridden(&it.0)));
+        if known.is_none() {
+            let is_compacted =
+                configs.get("cleanup.policy").is_some_and(|it| it.contains("compact"));
+            configs.extend(
+                link.configs
+                    .clone()
+                    .into_iter()
+                    .filter(|it| !is_compacted || !it.0.starts_with("remote.")),
+            );
+        }
+        let mut configs = self.check_config_map(configs)?;
+        let first = self.partition_count_of(id);
+        let missing = (source.partitions as usize).saturating_sub(first);
+        let mut assignments = Vec::new();
+        if missing > 0 {
+            self.check_cluster_partitions(missing)?;
+            let factor = local
+                .as_ref()
+                .and_then(|it| it.partitions.first())
+                .map(metadata::Partition::target_factor);
+            let factor = factor.unwrap_or_else(|| self.replication_factor_of(link, source));
+            assignments = self.assign_replicas(missing.min(PARTITIONS_PER_REQUEST), factor)?;
+        }
+        self.alter_tiering(&Resource::Topic(id), &before, &configs)?;
+
+        if local.is_none() {
+            self.add_record(Record::TopicCreated { topic: id, name: source.name.clone() });
+        }
+        if known.as_ref() != Some(&mirror) {
+            self.add_link_record(LinkRecord::Mirror(id, mirror));
+        }
+        configs.retain(|key, value| before.get(key) != Some(value));
+        self.set_configs(id, configs);
+        let progress = Progress { source_epoch: source.leader_epoch, ..Progress::default() };
+        if let Some(topic) = local.filter(|_| known.is_none()) {
+            self.adopt_partitions(&topic, progress);
+        }
+        let epoch = raised(source.leader_epoch)
+            .max(self.image.links().purged_epoch.next().unwrap_or_default());
+        let state = MirrorPartition {
+            truncation: Some(Truncation { epoch, previous: LeaderEpoch::ZERO, end: None }),
+            progress: Progress { caught_up_ms: self.now_ms, ..progress },
+            ..MirrorPartition::default()
+        };
+        for index in (0..).filter_map(PartitionIndex::new).skip(first).take(assignments.len()) {
+            self.add_link_record(LinkRecord::Partition(
+                TopicPartition { topic: id, index },
+                Box::new(state.clone()),
+            ));
+        }
+        self.create_partitions_in(epoch, id, first, assignments);
+        Ok(())
+    }
+
+    fn replication_factor_of(&self, link: &Link, source: &SourceTopic) -> usize {
+        let default =
+            self.controller.number(&self.image, "default.replication.factor").unwrap_or(1);
+        match link.replication_factor {
+            0 => usize::from(source.replication_factor)
+                .min(self.image.brokers().count())
+                .max(default),
+            factor => factor.into(),
+        }
+    }
+
+    fn id_of_new_mirror(
+        &mut self,
+        link: &str,
+        source: &SourceTopic,
+    ) -> Result<TopicId, CommandError> {
+        self.check_name(&source.name)?;
+        if self.image.links().is_excluded(link, &source.name) {
+            return Err(invalid(format!(
+                "Its mirror was deleted here; 'corelog link resync {link} {}' copies it again.",
+                source.name
+            )));
+        }
+        let id = if source.id.is_zero() { self.seed.topic_id() } else { source.id };
+        if self.image.deleted_topic(id).is_some() {
+            return Err(invalid("A deleted topic has its id; restore or purge that topic."));
+        }
+        let is_reserved = id.get().starts_with(&[0; 15]);
+        if is_reserved
+            || self.image.keeps_logs_of(id)
+            || self.image.remote_logs_of(id).next().is_some()
+        {
+            return Err(invalid(format!("The topic id {id} is in use or is being deleted.")));
+        }
+        Ok(id)
+    }
+
+    fn check_adoption(
+        &self,
+        topic: &Topic,
+        source: &SourceTopic,
+        adopt: bool,
+    ) -> Result<(), CommandError> {
+        Err(invalid(match self.image.links().read_only(topic.id) {
+            Some(other) => format!("It is a mirror of link '{}'.", other.link),
+            None if topic.id != source.id => {
+                "This cluster has another topic with that name.".to_owned()
+            }
+            None if topic.partitions.len() > source.partitions as usize => {
+                "It has more partitions here; add them on the source first.".to_owned()
+            }
+            None if !adopt => {
+                "This cluster has the same topic; --adopt makes it a read-only mirror.".to_owned()
+            }
+            None => return self.check_elected(topic),
+        }))
+    }
+
+    /// Keeps the link from creating a topic again that was deleted here.
+    pub(super) fn exclude_deleted_mirror(&mut self, id: TopicId) {
+        if let Some((mirror, topic)) =
+            self.image.links().mirror(id).filter(|it| !it.link.is_empty()).zip(self.image.topic(id))
+        {
+            self.add_link_record(LinkRecord::Excluded(
+                mirror.link.clone(),
+                topic.name.to_string(),
+                true,
+            ));
+        }
+    }
+
+    /// A config that is set on a mirror no longer follows the source. One that is removed follows
+    /// it again, and keeps its value until then, because the default might delete records.
+    pub(super) fn override_mirror_configs(
+        &mut self,
+        resource: &Resource,
+        alter: &AlterConfigs,
+        before: &ConfigMap,
+        after: &mut ConfigMap,
+    ) {
+        let Resource::Topic(id) = *resource else { return };
+        let Some(known) = self.image.links().read_only(id) else { return };
+        let mut overrides = Vec::new();
+        for key in COPIED_CONFIGS {
+            let is_named = !alter.replace
+                && alter
+                    .operations
+                    .iter()
+                    .any(|it| it.key == key && it.kind != OperationKind::Delete);
+            if !after.contains_key(key) {
+                after.extend(before.get(key).map(|it| (key.to_owned(), it.clone())));
+            } else if is_named || known.is_overridden(key) || before.get(key) != after.get(key) {
+                overrides.push(key.to_owned());
+            }
+        }
+        if overrides != known.overrides {
+            self.add_link_record(LinkRecord::Mirror(id, Mirror { overrides, ..known.clone() }));
+        }
+    }
+
+    fn change_copied_acls(
+        &mut self,
+        name: &str,
+        changes: Vec<(Acl, bool)>,
+    ) -> Result<Obstacles, CommandError> {
+        let mut obstacles = Vec::new();
+        for (acl, is_added) in changes {
+            if is_added && !self.image.acls().contains(&acl) {
+                match self.create_acl(&acl) {
+                    Ok(()) => {
+                        self.add_link_record(LinkRecord::AclOwner(acl, Some(name.to_owned())));
+                    }
+                    Err(error) if acl.entry.permission == Permission::Deny => {
+                        return Err(invalid(format!(
+                            "The ACL {acl} cannot be copied, so none is added that allows anything: {}",
+                            error.message
+                        )));
+                    }
+                    Err(error) => obstacles.push((format!("ACL {acl}"), error.message)),
+                }
+            } else if !is_added
+                && self.image.links().acl_owners().get(&acl).is_some_and(|it| it == name)
+            {
+                self.add_record(Record::AclRemoved(acl.clone()));
+                self.add_link_record(LinkRecord::AclOwner(acl, None));
+            }
+        }
+        Ok(obstacles)
+    }
+}

@@ -1,0 +1,273 @@
+//! Adopts, stops, truncates and promotes the partitions of mirrors. Each change of what a leader
+//! may append begins a new leader epoch.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use metadata::control::DeleteTopic;
+use metadata::links::{
+    EPOCH_MARGIN, Link, LinkRecord, Mirror, MirrorEvent, MirrorPartition, MirrorState, Progress,
+    Promotion, SOURCE_EPOCH_MAX, Stop, Truncation,
+};
+use metadata::recovery::awaits_log_ends;
+use metadata::{Record, Topic};
+use protocol::{ErrorCode, LeaderEpoch, TopicPartition};
+
+use super::brokers::clock_epoch;
+use super::tiering::invalid;
+use super::{CommandError, Draft};
+
+/// An epoch that a source in `epoch` will not reach soon.
+pub(super) fn raised(epoch: LeaderEpoch) -> LeaderEpoch {
+    LeaderEpoch::new(epoch.get().min(SOURCE_EPOCH_MAX) + EPOCH_MARGIN).unwrap_or(epoch)
+}
+
+fn next(epoch: LeaderEpoch) -> LeaderEpoch {
+    epoch.next().expect("leaders change less than 2^31 times")
+}
+
+fn ids(topic: &Topic) -> impl Iterator<Item = (TopicPartition, &metadata::Partition)> {
+    topic.indexed().map(|(index, it)| (TopicPartition { topic: topic.id, index }, it))
+}
+
+impl Draft<'_> {
+    /// Stores a partition's state, and then moves it to `epoch` unless its topic is deleted.
+    fn set_mirror_partition(
+        &mut self,
+        id: TopicPartition,
+        state: MirrorPartition,
+        epoch: LeaderEpoch,
+    ) {
+        let is_truncated = state.truncation.is_some_and(|it| it.epoch == epoch)
+            && self.mirror_partition(id).truncation != state.truncation;
+        if self.image.links().partition(id) != Some(&state) {
+            self.add_link_record(LinkRecord::Partition(id, Box::new(state)));
+        }
+        let Some(topic) = self.image.topic(id.topic) else { return };
+        self.update_partition(self.policy_for(id, topic), |it| {
+            it.leader_epoch = epoch;
+            // A follower may have to discard more than its leader.
+            if is_truncated {
+                (it.in_sync, it.eligible) = (Vec::from_iter(it.leader), Vec::new());
+            }
+        });
+    }
+
+    fn mirror_partition(&self, id: TopicPartition) -> MirrorPartition {
+        self.image.links().partition(id).cloned().unwrap_or_default()
+    }
+
+    /// After a quorum recovery, the unchanged epoch marks a partition for its first election.
+    pub(super) fn check_elected(&self, topic: &Topic) -> Result<(), CommandError> {
+        let message = || {
+            format!("Topic '{}' waits for its first elections after a quorum recovery.", topic.name)
+        };
+        match topic.partitions.iter().any(awaits_log_ends) {
+            true => Err(CommandError::new(ErrorCode::LeaderNotAvailable, message())),
+            false => Ok(()),
+        }
+    }
+
+    pub(super) fn adopt_partitions(&mut self, topic: &Topic, progress: Progress) {
+        for (id, partition) in ids(topic) {
+            let state = MirrorPartition {
+                is_adopted: true,
+                is_draining: true,
+                progress,
+                stop: None,
+                promotion: None,
+                ..self.mirror_partition(id)
+            };
+            self.set_mirror_partition(id, state, next(partition.leader_epoch));
+        }
+    }
+
+    pub(super) fn on_mirror_event(
+        &mut self,
+        id: TopicPartition,
+        mut epoch: LeaderEpoch,
+        event: MirrorEvent,
+    ) {
+        let is_current =
+            self.image.partition(id.topic, id.index).is_some_and(|it| it.leader_epoch == epoch);
+        let Some(mut state) = self.image.links().partition(id).filter(|_| is_current).cloned()
+        else {
+            return;
+        };
+        match event {
+            MirrorEvent::Progress(progress) => {
+                state.is_adopted &= progress.caught_up_end.is_none();
+                state.progress = progress;
+            }
+            MirrorEvent::Promoted(promotion) => {
+                state.promotion = state.promotion.and(Some(promotion));
+            }
+            _ if state.promotion.is_some() => return,
+            MirrorEvent::Stop(stop) => state.stop = stop,
+            MirrorEvent::RaiseEpoch(above) => epoch = next(epoch).max(raised(above)),
+            MirrorEvent::Drained => {
+                state.is_draining = false;
+                epoch = next(epoch).max(raised(epoch.max(state.progress.source_epoch)));
+            }
+            MirrorEvent::Restart { start, skipped } => {
+                (state.start, state.skipped, state.stop) =
+                    (start, state.skipped.saturating_add(skipped), None);
+                (state.progress.caught_up_ms, state.progress.caught_up_end) = (self.now_ms, None);
+                epoch = next(epoch);
+                if let Some(remote) = self.image.remote_log(id).filter(|it| it.start() < start) {
+                    self.add_record(Record::RemoteLogAdvanced {
+                        partition: id,
+                        generation: remote.generation(),
+                        start,
+                    });
+                }
+            }
+        }
+        self.set_mirror_partition(id, state, epoch);
+    }
+
+    /// The link's existing mirrors with these names, or all, without the promoted ones.
+    pub(super) fn read_only_mirrors(
+        &self,
+        link: &str,
+        names: &[String],
+    ) -> Result<Vec<Rc<Topic>>, CommandError> {
+        let links = self.image.links();
+        let id_of = |name: &String| {
+            let id = self
+                .image
+                .topic_id(name)
+                .filter(|id| links.mirror(*id).is_some_and(|it| it.link == link));
+            id.ok_or_else(|| invalid(format!("Topic '{name}' is not a mirror of link '{link}'.")))
+        };
+        let ids: BTreeSet<_> = match names {
+            [] => links.mirrors_of(link).map(|it| it.0).collect(),
+            _ => names.iter().map(id_of).collect::<Result<_, _>>()?,
+        };
+        Ok(ids
+            .into_iter()
+            .filter_map(|id| links.read_only(id).and(self.image.topic(id)).cloned())
+            .collect())
+    }
+
+    pub(super) fn set_mirror_states(
+        &mut self,
+        name: &str,
+        names: &[String],
+        state: MirrorState,
+        complete: u32,
+    ) -> Result<(), CommandError> {
+        let (link, topics, before) =
+            (self.link(name, None)?, self.read_only_mirrors(name, names)?, self.image.clone());
+        topics.iter().try_for_each(|it| self.check_elected(it))?;
+        if state == MirrorState::Promoting && link.is_paused {
+            return Err(invalid("The link is paused. Resume it, or promote with --force."));
+        }
+        let is_ready = |topic: &Rc<Topic>| {
+            before.links().mirror(topic.id).is_some_and(|it| it.state == MirrorState::Promoting)
+                && ids(topic)
+                    .all(|(id, _)| before.links().partition(id).is_some_and(|it| it.stop.is_none()))
+        };
+        let count: usize = topics.iter().map(|it| it.partitions.len()).sum();
+        if state == (MirrorState::Promoted { is_forced: false })
+            && (count != complete as usize || !topics.iter().all(is_ready))
+        {
+            return Err(CommandError::new(
+                ErrorCode::RebalanceInProgress,
+                "The mirrors have changed since they were checked.",
+            ));
+        }
+        for topic in topics {
+            let Some(mirror) = before.links().mirror(topic.id).filter(|it| it.state != state)
+            else {
+                continue;
+            };
+            let mut mirror = Mirror { state, ..mirror.clone() };
+            if state.is_promoted() {
+                self.promote_partitions(&topic);
+                mirror.since_ms = self.now_ms;
+            }
+            self.add_link_record(LinkRecord::Mirror(topic.id, mirror));
+        }
+        if names.is_empty() && link.state != state && !link.state.is_promoted() {
+            self.add_link_record(LinkRecord::Link(
+                name.to_owned(),
+                Some(Box::new(Link { state, ..Link::clone(&link) })),
+            ));
+        }
+        Ok(())
+    }
+
+    pub(super) fn promote_partitions(&mut self, topic: &Topic) {
+        for (id, partition) in ids(topic) {
+            let (mut state, mut epoch) = (self.mirror_partition(id), next(partition.leader_epoch));
+            if self.image.topic(id.topic).is_some() {
+                // The epochs of a source with one broker follow the clock, also while no link reads
+                // them.
+                epoch = epoch.max(raised(
+                    epoch.max(state.progress.source_epoch).max(clock_epoch(self.now_ms)),
+                ));
+            }
+            state.promotion.get_or_insert(Promotion { epoch, ..Promotion::default() });
+            self.set_mirror_partition(id, state, epoch);
+        }
+    }
+
+    pub(super) fn resync(&mut self, link: &str, names: &[String]) -> Result<(), CommandError> {
+        self.link(link, None)?;
+        let is_deleted = |name: &String| {
+            self.image.topic_id(name).is_none() && self.image.links().is_excluded(link, name)
+        };
+        let (mut deleted, existing): (Vec<_>, Vec<_>) = names.iter().cloned().partition(is_deleted);
+        let topics =
+            if existing.is_empty() { Vec::new() } else { self.read_only_mirrors(link, &existing)? };
+        if let Some(topic) =
+            topics.iter().find(|it| it.partitions.iter().any(|it| it.leader.is_none()))
+        {
+            return Err(CommandError::new(
+                ErrorCode::LeaderNotAvailable,
+                format!("A partition of topic '{}' has no leader.", topic.name),
+            ));
+        }
+        for topic in topics {
+            if ids(&topic).all(|(id, _)| self.mirror_partition(id).stop == Some(Stop::Replaced)) {
+                let result = self
+                    .delete_topics(vec![DeleteTopic { name: None, id: topic.id }], self.now_ms)
+                    .pop();
+                result.transpose().inspect_err(|_| self.records.clear())?;
+                deleted.push(topic.name.to_string());
+            } else {
+                ids(&topic).for_each(|(id, it)| self.truncate_stopped(id, next(it.leader_epoch)));
+            }
+        }
+        deleted.into_iter().for_each(|name| {
+            self.add_link_record(LinkRecord::Excluded(link.to_owned(), name, false));
+        });
+        Ok(())
+    }
+
+    fn truncate_stopped(&mut self, id: TopicPartition, epoch: LeaderEpoch) {
+        let (mut state, remote) = (self.mirror_partition(id), self.image.remote_log(id).cloned());
+        let end = match state.stop.take() {
+            Some(Stop::Diverged(end)) => {
+                end.filter(|end| remote.as_ref().is_none_or(|it| it.next() <= *end))
+            }
+            Some(Stop::Overtaken | Stop::Stale) => None,
+            Some(Stop::Replaced) | None => return,
+        };
+        state.truncation = Some(Truncation {
+            epoch,
+            previous: state.truncation.map(|it| it.epoch).unwrap_or_default(),
+            end,
+        });
+        state.progress.caught_up_end = state.progress.caught_up_end.min(end);
+        if end.is_none() {
+            (state.start, state.is_adopted, state.progress.caught_up_ms) = (0, false, self.now_ms);
+            if let Some(remote) = remote {
+                let (generation, start) = (remote.generation().saturating_add(1), remote.start());
+                self.add_record(Record::RemoteLogAdvanced { partition: id, generation, start });
+            }
+        }
+        self.set_mirror_partition(id, state, epoch);
+    }
+}

@@ -1,0 +1,414 @@
+//! Cluster links and their mirrors (`docs/decisions/0043-cluster-linking.md`).
+//!
+//! Times are in milliseconds since the Unix epoch.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use protocol::{LeaderEpoch, TopicId, TopicPartition};
+
+use crate::Topic;
+use crate::acl::Acl;
+use crate::image::{ConfigMap, SortedMap};
+use crate::scram::SecretBytes;
+
+/// How far a mirror's leader epoch is raised above the source's.
+pub const EPOCH_MARGIN: i32 = 10_000;
+/// The highest leader epoch that a source may have, so that raising it cannot overflow.
+pub const SOURCE_EPOCH_MAX: i32 = 1 << 30;
+/// The configs that determine which records a topic keeps.
+pub const RETENTION_CONFIGS: [&str; 3] = ["cleanup.policy", "retention.ms", "retention.bytes"];
+/// The topic configs whose effective values follow the source.
+pub const COPIED_CONFIGS: [&str; 14] = [
+    "cleanup.policy",
+    "compression.type",
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "max.message.bytes",
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+    "message.timestamp.type",
+    "min.cleanable.dirty.ratio",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+    "segment.bytes",
+    "segment.ms",
+];
+
+/// What to copy from another cluster, and how to reach it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Link {
+    /// The metadata version at which the settings last changed.
+    pub revision: i64,
+    /// The id of the source cluster. It never changes.
+    pub cluster_id: String,
+    /// The source's bootstrap addresses, separated by commas.
+    pub bootstrap: String,
+    /// The connection settings with the credentials, as JSON.
+    pub access: SecretBytes,
+    /// The RE2 expression that the whole name of a new mirror must match.
+    pub topics: String,
+    /// The RE2 expression that it must not match.
+    pub exclude: String,
+    /// The RE2 expression for the groups whose offsets are copied.
+    pub groups: String,
+    /// Whether ACLs are copied.
+    pub copies_acls: bool,
+    /// The limit on each broker's copy rate; 0 for none.
+    pub bytes_per_second: u64,
+    /// The replication factor of new mirrors; 0 to derive it from the source's.
+    pub replication_factor: u16,
+    /// The configs of new mirrors, which override the source's.
+    pub configs: ConfigMap,
+    /// Whether nothing is copied for now.
+    pub is_paused: bool,
+    /// The state of the link as a whole. A promoted link adds no mirrors.
+    pub state: MirrorState,
+}
+
+/// The steps of a promotion.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MirrorState {
+    /// Producers are rejected.
+    Mirroring,
+    /// Copying continues, and producers get a retriable error.
+    Promoting,
+    /// An ordinary topic.
+    Promoted {
+        /// Whether records may have been lost.
+        is_forced: bool,
+    },
+}
+
+impl MirrorState {
+    /// Whether the state is [`Self::Promoted`].
+    pub const fn is_promoted(self) -> bool {
+        matches!(self, Self::Promoted { .. })
+    }
+}
+
+/// A topic that is or was a mirror.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Mirror {
+    /// The name of its link; empty once that is deleted.
+    pub link: String,
+    /// The topic's id on the source; zero before Kafka 2.8.
+    pub source_id: TopicId,
+    /// The step of its promotion.
+    pub state: MirrorState,
+    /// When it became a mirror or, if it is promoted, ceased to be one.
+    pub since_ms: i64,
+    /// Those of [`COPIED_CONFIGS`] that were set here, and do not follow the source.
+    pub overrides: Vec<String>,
+}
+
+impl Mirror {
+    /// Whether `config` does not follow the source.
+    pub fn is_overridden(&self, config: &str) -> bool {
+        self.overrides.iter().any(|it| it == config)
+    }
+
+    /// Whether the mirror may keep records that the source has deleted.
+    pub fn has_own_retention(&self) -> bool {
+        RETENTION_CONFIGS.iter().any(|it| self.is_overridden(it))
+    }
+}
+
+/// What every replica or leader of a mirror's partition must know.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct MirrorPartition {
+    /// A replica whose log ends below this offset restarts there.
+    pub start: i64,
+    /// The last truncation.
+    pub truncation: Option<Truncation>,
+    /// Whether it was an ordinary partition, and has not been found equal to the source since.
+    pub is_adopted: bool,
+    /// Whether it was adopted, and copying waits for its own transactions to end.
+    pub is_draining: bool,
+    /// Why nothing is copied.
+    pub stop: Option<Stop>,
+    /// What a leader last stored.
+    pub progress: Progress,
+    /// The number of offsets that the source deleted before they were copied.
+    pub skipped: i64,
+    /// Set from the promotion on.
+    pub promotion: Option<Promotion>,
+}
+
+/// An instruction to every replica whose log has not begun `epoch`. Leader epochs cannot convey it,
+/// because the discarded batches and their replacements may have the same ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Truncation {
+    /// The leader epoch that a log begins once it is truncated.
+    pub epoch: LeaderEpoch,
+    /// The epoch of the truncation before. A log that has not begun it is emptied.
+    pub previous: LeaderEpoch,
+    /// The new log end offset; `None` empties the log.
+    pub end: Option<i64>,
+}
+
+/// A condition under which copying would make the mirror differ from its source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stop {
+    /// The source's log is shorter or differs. The offset up to which the mirror can be kept.
+    Diverged(Option<i64>),
+    /// The source has deleted the topic, or has another one with its name.
+    Replaced,
+    /// The source has deleted records that were not copied.
+    Overtaken,
+    /// The source may have removed tombstones or markers that were not copied.
+    Stale,
+}
+
+impl Stop {
+    /// The name in reports and metrics.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Diverged(_) => "diverged",
+            Self::Replaced => "replaced",
+            Self::Overtaken => "overtaken",
+            Self::Stale => "stale",
+        }
+    }
+}
+
+/// How far a mirror is behind its source.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Progress {
+    /// The mirror has every record that the source had at this time. Without `caught_up_end`, the
+    /// time at which the copy began.
+    pub caught_up_ms: i64,
+    /// The source's high watermark at that time.
+    pub caught_up_end: Option<i64>,
+    /// The source's high watermark at `contact_ms`.
+    pub source_end: Option<i64>,
+    /// The highest leader epoch that the source has had.
+    pub source_epoch: LeaderEpoch,
+    /// When the last request was sent to which the source responded.
+    pub contact_ms: i64,
+}
+
+/// Where a partition's own records begin.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Promotion {
+    /// The first leader epoch that accepts writes.
+    pub epoch: LeaderEpoch,
+    /// The offset after the last copied record, once that is committed.
+    pub end: Option<i64>,
+    /// The producer id and first offset of transactions that were aborted.
+    pub aborted: Vec<(i64, i64)>,
+}
+
+/// What the leader of a mirror's partition reports to the controller.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum MirrorEvent {
+    /// Store the progress.
+    Progress(Progress),
+    /// Stop, or continue.
+    Stop(Option<Stop>),
+    /// The next batch has this leader epoch, which is not below the partition's.
+    RaiseEpoch(LeaderEpoch),
+    /// Empty the log and continue at a higher offset.
+    Restart {
+        /// The new log start offset.
+        start: i64,
+        /// The offsets to add to [`MirrorPartition::skipped`].
+        skipped: i64,
+    },
+    /// No transaction of this cluster is open any more.
+    Drained,
+    /// The promotion is committed.
+    Promoted(Promotion),
+}
+
+/// A topic as its source describes it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SourceTopic {
+    /// Its name.
+    pub name: String,
+    /// Its id; zero before Kafka 2.8.
+    pub id: TopicId,
+    /// Its number of partitions.
+    pub partitions: u32,
+    /// Its number of replicas.
+    pub replication_factor: u16,
+    /// The highest leader epoch of its partitions.
+    pub leader_epoch: LeaderEpoch,
+    /// The effective values of [`COPIED_CONFIGS`].
+    pub configs: ConfigMap,
+}
+
+/// A request about the link that [`crate::control::Command::Link`] names.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LinkCommand {
+    /// Add the link.
+    Create(Box<Link>),
+    /// Check `Create` followed by `Mirror` with these topics and this `adopt`. Changes nothing.
+    DryRun(Box<Link>, Vec<SourceTopic>, bool),
+    /// Replace the settings, if the revision is still current.
+    Alter(Box<Link>),
+    /// Remove a link whose mirrors are all promoted or deleted.
+    Delete,
+    /// Create mirrors, or update their partitions and configs.
+    Mirror {
+        /// The revision of the link with which the topics were read.
+        revision: i64,
+        /// The topics.
+        topics: Vec<SourceTopic>,
+        /// Whether an ordinary topic with the same id becomes a mirror.
+        adopt: bool,
+    },
+    /// At this revision, add (true) or remove ACLs, in order.
+    ChangeAcls(i64, Vec<(Acl, bool)>),
+    /// Change the state of mirrors.
+    SetState {
+        /// Their names; empty for the whole link.
+        topics: Vec<String>,
+        /// The new state.
+        state: MirrorState,
+        /// For a planned promotion, the number of partitions that were found complete.
+        partitions: u32,
+    },
+    /// Discard what keeps these topics from being copied.
+    Resync(Vec<String>),
+    /// Events of the partitions of any links, each valid only in the given leader epoch.
+    Report(Vec<(TopicPartition, LeaderEpoch, MirrorEvent)>),
+}
+
+/// A change of [`Links`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LinkRecord {
+    /// The link with this name was set or deleted.
+    Link(String, Option<Box<Link>>),
+    /// A topic's state.
+    Mirror(TopicId, Mirror),
+    /// A partition's state.
+    Partition(TopicPartition, Box<MirrorPartition>),
+    /// Whether a link does not create a topic again, because its mirror was deleted here.
+    Excluded(String, String, bool),
+    /// Which link has created an ACL, and may remove it.
+    AclOwner(Acl, Option<String>),
+    /// See [`Links::purged_epoch`].
+    PurgedEpoch(LeaderEpoch),
+}
+
+/// All links and mirrors.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Links {
+    links: Rc<BTreeMap<String, Rc<Link>>>,
+    mirrors: SortedMap<TopicId, Mirror>,
+    partitions: SortedMap<TopicPartition, MirrorPartition>,
+    excluded: Rc<BTreeSet<(String, String)>>,
+    acls: Rc<BTreeMap<Acl, String>>,
+    /// No log of a purged topic has a higher leader epoch, unless it is below [`EPOCH_MARGIN`]. A
+    /// mirror can bring such a topic's id back while a broker still has that log.
+    pub purged_epoch: LeaderEpoch,
+}
+
+impl Links {
+    /// The links by name.
+    pub fn all(&self) -> &BTreeMap<String, Rc<Link>> {
+        &self.links
+    }
+
+    /// The state of a topic that is or was a mirror.
+    pub fn mirror(&self, id: TopicId) -> Option<&Mirror> {
+        self.mirrors.get(&id)
+    }
+
+    /// The state of a mirror that is not promoted.
+    pub fn read_only(&self, id: TopicId) -> Option<&Mirror> {
+        self.mirror(id).filter(|it| !it.state.is_promoted())
+    }
+
+    /// Whether any topic is or was a mirror.
+    pub fn has_mirrors(&self) -> bool {
+        self.mirrors.len() > 0
+    }
+
+    /// A link's mirrors, including the promoted and the restorable ones.
+    pub fn mirrors_of(&self, link: &str) -> impl Iterator<Item = (TopicId, &Mirror)> {
+        self.mirrors.iter().filter(move |it| it.1.link == link).map(|(id, it)| (*id, it))
+    }
+
+    /// The state of a partition that is or was mirrored.
+    pub fn partition(&self, id: TopicPartition) -> Option<&MirrorPartition> {
+        self.partitions.get(&id)
+    }
+
+    /// See [`LinkRecord::Excluded`].
+    pub fn is_excluded(&self, link: &str, topic: &str) -> bool {
+        self.excluded.contains(&(link.to_owned(), topic.to_owned()))
+    }
+
+    /// See [`LinkRecord::AclOwner`].
+    pub fn acl_owners(&self) -> &BTreeMap<Acl, String> {
+        &self.acls
+    }
+
+    pub(crate) fn apply(&mut self, record: &LinkRecord) {
+        match record.clone() {
+            LinkRecord::Link(name, Some(link)) => {
+                _ = Rc::make_mut(&mut self.links).insert(name, link.into());
+            }
+            LinkRecord::Link(name, None) => {
+                Rc::make_mut(&mut self.links).remove(&name);
+                Rc::make_mut(&mut self.excluded).retain(|it| it.0 != name);
+                Rc::make_mut(&mut self.acls).retain(|_, link| *link != name);
+            }
+            LinkRecord::Mirror(id, mirror) => _ = self.mirrors.insert(id, mirror),
+            LinkRecord::Partition(id, state) => _ = self.partitions.insert(id, *state),
+            LinkRecord::Excluded(link, topic, true) => {
+                _ = Rc::make_mut(&mut self.excluded).insert((link, topic));
+            }
+            LinkRecord::Excluded(link, topic, false) => {
+                _ = Rc::make_mut(&mut self.excluded).remove(&(link, topic));
+            }
+            LinkRecord::AclOwner(acl, Some(link)) => {
+                _ = Rc::make_mut(&mut self.acls).insert(acl, link);
+            }
+            LinkRecord::AclOwner(acl, None) => _ = Rc::make_mut(&mut self.acls).remove(&acl),
+            LinkRecord::PurgedEpoch(epoch) => self.purged_epoch = epoch,
+        }
+    }
+
+    pub(crate) fn purge(&mut self, topic: &Topic) {
+        self.mirrors.remove(&topic.id);
+        for (index, partition) in topic.indexed() {
+            self.partitions.remove(&TopicPartition { topic: topic.id, index });
+            if partition.leader_epoch.get() >= EPOCH_MARGIN {
+                self.purged_epoch = self.purged_epoch.max(partition.leader_epoch);
+            }
+        }
+    }
+
+    pub(crate) fn records(&self) -> impl Iterator<Item = LinkRecord> {
+        let links = self
+            .links
+            .iter()
+            .map(|(name, it)| LinkRecord::Link(name.clone(), Some(Box::new(Link::clone(it)))));
+        links
+            .chain(self.mirrors.iter().map(|(id, it)| LinkRecord::Mirror(*id, it.clone())))
+            .chain(
+                self.partitions
+                    .iter()
+                    .map(|(id, it)| LinkRecord::Partition(*id, Box::new(it.clone()))),
+            )
+            .chain(
+                self.excluded
+                    .iter()
+                    .cloned()
+                    .map(|(link, topic)| LinkRecord::Excluded(link, topic, true)),
+            )
+            .chain(
+                self.acls
+                    .iter()
+                    .map(|(acl, link)| LinkRecord::AclOwner(acl.clone(), Some(link.clone()))),
+            )
+            .chain(
+                (self.purged_epoch > LeaderEpoch::ZERO)
+                    .then_some(LinkRecord::PurgedEpoch(self.purged_epoch)),
+            )
+    }
+}

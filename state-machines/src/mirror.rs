@@ -1,0 +1,358 @@
+//! Decides what the leader of a mirror does with the responses of its source.
+//!
+//! After each connection and each election on the source, [`Copier::verify`] compares the leader
+//! epochs of the two logs, and the first fetch repeats the mirror's last batch. Nothing is appended
+//! unless both agree.
+
+use metadata::links::{MirrorEvent, Progress, Stop};
+use metadata::remote::OFFSET_MAX;
+use protocol::LeaderEpoch;
+use protocol::batch::{Attributes, BatchHeader};
+use protocol::mutation::{self, Bug};
+use protocol::native::PAYLOAD_BYTES_MAX;
+
+/// A first copy may take this long whatever `delete.retention.ms` is, or it could never succeed.
+const FIRST_COPY_MS: i64 = 60_000;
+
+/// The mirror's log and settings at one moment.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct LocalLog {
+    /// The log end offset.
+    pub end: i64,
+    /// Whether it has no records in any tier.
+    pub is_empty: bool,
+    /// The leader epoch of its last batch.
+    pub last_epoch: Option<LeaderEpoch>,
+    /// The partition's own leader epoch.
+    pub epoch: LeaderEpoch,
+    /// The stored reason not to copy.
+    pub stop: Option<Stop>,
+    /// Whether records below the source's log start offset may be discarded unasked.
+    pub follows_start: bool,
+    /// The current time in milliseconds since the Unix epoch.
+    pub now_ms: i64,
+}
+
+/// What the source has reported about its log.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct SourceLog {
+    /// The log start offset.
+    pub start: i64,
+    /// The high watermark.
+    pub end: i64,
+    /// The current leader epoch.
+    pub epoch: LeaderEpoch,
+    /// For how many milliseconds tombstones and markers are kept.
+    pub delete_retention_ms: i64,
+    /// Whether the topic has an id, which proves that it was not created again.
+    pub has_id: bool,
+}
+
+/// What to do with a fetched batch.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum BatchAction {
+    /// Append it unchanged.
+    Append,
+    /// The mirror has it already.
+    Skip,
+    /// Ignore it and the rest, report the event, and verify again.
+    Report(MirrorEvent),
+    /// No correct source sends it.
+    Invalid(&'static str),
+}
+
+/// The state of one partition's copy, in one of the mirror's leader epochs.
+#[derive(Debug, Default)]
+pub struct Copier {
+    /// `None` until the epochs have been compared.
+    source: Option<SourceLog>,
+    /// The mirror's last batch, until it has been compared.
+    expected: Option<BatchHeader>,
+    /// Whether the logs were seen to agree, rather than not seen to differ.
+    is_proven: bool,
+    /// An earlier high watermark of the source that is yet to be reached, and its time.
+    target: Option<(i64, i64)>,
+    progress: Progress,
+}
+
+fn next_offset(batch: &BatchHeader) -> i64 {
+    batch.base_offset().saturating_add(i64::from(batch.last_offset_delta()) + 1)
+}
+
+fn has_all_records(batch: &BatchHeader) -> bool {
+    batch.record_count().checked_sub(1) == Some(batch.last_offset_delta())
+}
+
+/// Whether two batches are the same but for compaction. That can move the first offset of a batch
+/// in an old format, and another release may compress its conversion differently.
+fn is_same(ours: &BatchHeader, theirs: &BatchHeader, is_converted: bool) -> bool {
+    let is_whole =
+        |it: &BatchHeader| has_all_records(it) && !it.attributes().has(Attributes::DELETE_HORIZON);
+    let identity = |it: &BatchHeader| {
+        (it.base_offset(), it.leader_epoch(), it.producer_id(), it.base_sequence())
+    };
+    let are_whole = is_whole(ours) && is_whole(theirs);
+    next_offset(ours) == next_offset(theirs)
+        && match is_converted {
+            true => {
+                !are_whole
+                    || ours.base_offset() != theirs.base_offset()
+                    || ours.max_timestamp() == theirs.max_timestamp()
+            }
+            false => {
+                identity(ours) == identity(theirs) && (!are_whole || ours.crc() == theirs.crc())
+            }
+        }
+}
+
+impl Copier {
+    /// Continues from the stored `progress` with a log that ends at `end`.
+    pub fn new(mut progress: Progress, end: i64) -> Self {
+        if progress.caught_up_end > Some(end) {
+            // An unclean election has lost records.
+            (progress.caught_up_ms, progress.caught_up_end) = (0, None);
+        }
+        Self { progress, ..Self::default() }
+    }
+
+    /// Requires a new [`Self::verify`].
+    pub fn reset(&mut self) {
+        (self.source, self.expected, self.target) = (None, None, None);
+    }
+
+    /// The source's log, if the mirror is known to be a prefix of it.
+    pub fn verified(&self) -> Option<SourceLog> {
+        self.source.filter(|_| self.expected.is_none())
+    }
+
+    /// Starts copying. By their leader epochs, the logs can be equal only below `shared_end`;
+    /// `can_truncate` is whether the mirror can be truncated there. `last` is its last batch.
+    ///
+    /// # Errors
+    /// The logs differ.
+    pub fn verify(
+        &mut self,
+        local: &LocalLog,
+        source: SourceLog,
+        shared_end: i64,
+        can_truncate: bool,
+        last: Option<BatchHeader>,
+    ) -> Result<(), Stop> {
+        self.reset();
+        self.progress.source_epoch = self.progress.source_epoch.max(source.epoch);
+        (self.progress.source_end, self.progress.contact_ms) = (Some(source.end), local.now_ms);
+        if shared_end < local.end && !mutation::on(Bug::MirrorEpochsNotCompared) {
+            // Epochs whose records are deleted seem to end at the log start offset.
+            return Err(Stop::Diverged(
+                Some(shared_end).filter(|it| can_truncate && *it > source.start),
+            ));
+        }
+        if source.end < local.end {
+            return Err(Stop::Diverged(None));
+        }
+        self.expected =
+            last.filter(|_| local.end > source.start && !mutation::on(Bug::MirrorBatchNotCompared));
+        (self.source, self.is_proven) = (Some(source), local.is_empty);
+        Ok(())
+    }
+
+    /// The offset to fetch for a log that ends at `end`; `None` before [`Self::verify`].
+    pub fn fetch_offset(&self, end: i64) -> Option<i64> {
+        Some((end - i64::from(self.expected.is_some())).max(self.source?.start))
+    }
+
+    /// Notes the offsets in the response to a fetch that was sent at `sent_ms`.
+    pub fn on_response(&mut self, local: &LocalLog, start: i64, end: i64, sent_ms: i64) {
+        let Some(source) = &mut self.source else { return };
+        (source.start, source.end) = (source.start.max(start), source.end.max(end));
+        (self.progress.source_end, self.progress.contact_ms) = (Some(source.end), sent_ms);
+        if local.is_empty && source.end > local.end {
+            (self.progress.caught_up_ms, self.progress.caught_up_end) = (sent_ms, None);
+        }
+    }
+
+    /// Decides on the next batch of the response. Its checksum is valid.
+    pub fn on_batch(
+        &mut self,
+        local: &LocalLog,
+        batch: &BatchHeader,
+        is_converted: bool,
+    ) -> BatchAction {
+        let Some(source) = self.source else { return BatchAction::Skip };
+        let (base, next) = (batch.base_offset(), next_offset(batch));
+        // The checksum covers neither the offset nor the epoch.
+        if next > OFFSET_MAX || base > local.end && base >= source.end {
+            return BatchAction::Invalid("its offset is beyond the source's high watermark");
+        }
+        let Some(epoch) = LeaderEpoch::new(batch.leader_epoch()).filter(|it| *it <= source.epoch)
+        else {
+            return BatchAction::Invalid("its leader epoch is above the source's");
+        };
+        let stop = |reason| BatchAction::Report(MirrorEvent::Stop(Some(reason)));
+        if next < local.end {
+            return BatchAction::Skip;
+        }
+        let expected = self.expected.take();
+        if base < local.end {
+            self.is_proven = expected.is_some_and(|it| is_same(&it, batch, is_converted));
+            return if self.is_proven { BatchAction::Skip } else { stop(Stop::Diverged(None)) };
+        }
+        if self.lacks_proof(local) {
+            return stop(Stop::Diverged(None));
+        }
+        if base.min(source.start) > local.end {
+            return BatchAction::Report(self.overtaken(local, base.min(source.start)));
+        }
+        let limit_ms = source.delete_retention_ms.max(if self.progress.caught_up_end.is_none() {
+            FIRST_COPY_MS
+        } else {
+            0
+        });
+        let is_compacted = base > local.end || !has_all_records(batch);
+        let is_late =
+            !local.is_empty && local.now_ms.saturating_sub(self.progress.caught_up_ms) > limit_ms;
+        if is_compacted && is_late && !mutation::on(Bug::MirrorStalenessIgnored) {
+            stop(Stop::Stale)
+        } else if local.stop.is_some() {
+            BatchAction::Report(MirrorEvent::Stop(None))
+        } else if Some(epoch) < local.last_epoch {
+            BatchAction::Invalid("its leader epoch is below that of the batch before it")
+        } else if batch.length() as usize + protocol::batch::LENGTH_COVERS_FROM > PAYLOAD_BYTES_MAX
+        {
+            BatchAction::Invalid("it is too large to be replicated")
+        } else if epoch >= local.epoch && !mutation::on(Bug::MirrorEpochNotRaised) {
+            BatchAction::Report(MirrorEvent::RaiseEpoch(source.epoch))
+        } else {
+            BatchAction::Append
+        }
+    }
+
+    /// Returns what to report after a response whose batches were all appended or skipped.
+    pub fn after_response(&mut self, local: &LocalLog) -> Option<MirrorEvent> {
+        let source = self.verified()?;
+        // Kafka reads its high watermark before the records.
+        self.progress.source_end = Some(source.end.max(local.end));
+        if source.end > source.start.max(local.end) {
+            None
+        } else if self.lacks_proof(local) {
+            Some(MirrorEvent::Stop(Some(Stop::Diverged(None))))
+        } else if source.start > local.end {
+            Some(self.overtaken(local, source.start))
+        } else {
+            local.stop.map(|_| MirrorEvent::Stop(None))
+        }
+    }
+
+    /// A difference does not go away when the source deletes the records that showed it.
+    fn lacks_proof(&self, local: &LocalLog) -> bool {
+        !self.is_proven
+            && match local.stop {
+                Some(Stop::Diverged(_)) => true,
+                Some(Stop::Replaced) => self.source.is_none_or(|it| !it.has_id),
+                _ => false,
+            }
+    }
+
+    fn overtaken(&self, local: &LocalLog, start: i64) -> MirrorEvent {
+        match local.is_empty || local.follows_start {
+            true => MirrorEvent::Restart {
+                start,
+                skipped: if local.end == 0 { 0 } else { start - local.end },
+            },
+            false => MirrorEvent::Stop(Some(Stop::Overtaken)),
+        }
+    }
+
+    /// Returns the progress of a mirror with this high watermark.
+    pub fn progress(&mut self, high_watermark: i64) -> Progress {
+        if let Some(end) = self.verified().and(self.progress.source_end) {
+            let newest = (end, self.progress.contact_ms);
+            for (end, at_ms) in
+                self.target.into_iter().chain([newest]).filter(|it| it.0 <= high_watermark)
+            {
+                (self.progress.caught_up_end, self.progress.caught_up_ms, self.target) =
+                    (Some(end), at_ms, None);
+            }
+            self.target.get_or_insert(newest);
+        }
+        self.progress
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::Offset;
+    use protocol::batch::Compression;
+    use protocol::batch::builder::BatchBuilder;
+
+    use super::*;
+
+    fn epoch(number: i32) -> LeaderEpoch {
+        LeaderEpoch::new(number).unwrap()
+    }
+
+    fn batch(offset: i64, leader_epoch: i32, value: u8) -> BatchHeader {
+        let (mut builder, mut bytes) = (BatchBuilder::new(Compression::None), Vec::new());
+        builder.append(None, Some(&[value]), &[], 0).unwrap();
+        builder
+            .set_offset_and_epoch(Offset::new(offset).unwrap(), epoch(leader_epoch))
+            .build(&mut bytes)
+            .unwrap();
+        *BatchHeader::peek(&bytes).unwrap()
+    }
+
+    /// The action for the last of `batches`, if the mirror caught up at offset 10 and time 0.
+    fn decide(start: i64, batches: &[BatchHeader], change: fn(&mut LocalLog)) -> BatchAction {
+        let mut local = LocalLog {
+            end: 10,
+            last_epoch: Some(epoch(2)),
+            epoch: epoch(5),
+            ..LocalLog::default()
+        };
+        change(&mut local);
+        let source =
+            SourceLog { start, end: 30, epoch: epoch(7), delete_retention_ms: 100, has_id: true };
+        let mut copier =
+            Copier::new(Progress { caught_up_end: Some(10), ..Progress::default() }, 10);
+        copier.verify(&local, source, 10, true, Some(batch(9, 2, 0))).unwrap();
+        Vec::from_iter(batches.iter().map(|it| copier.on_batch(&local, it, false))).pop().unwrap()
+    }
+
+    #[test]
+    fn a_batch_is_appended_only_if_it_continues_the_mirror() {
+        let (last, next, later) = (batch(9, 2, 0), batch(10, 2, 0), batch(20, 2, 0));
+        let stop = |it| BatchAction::Report(MirrorEvent::Stop(it));
+        assert_eq!(decide(0, &[last, next], |it| it.now_ms = 101), BatchAction::Append);
+        assert_eq!(decide(0, &[last, later], |it| it.now_ms = 100), BatchAction::Append);
+        assert_eq!(decide(0, &[last, later], |it| it.now_ms = 101), stop(Some(Stop::Stale)));
+        assert_eq!(decide(0, &[batch(9, 2, 1)], |_| {}), stop(Some(Stop::Diverged(None))));
+        assert_eq!(decide(15, &[later], |_| {}), stop(Some(Stop::Overtaken)));
+        let restart = MirrorEvent::Restart { start: 15, skipped: 5 };
+        assert_eq!(
+            decide(15, &[later], |it| it.follows_start = true),
+            BatchAction::Report(restart)
+        );
+        assert_eq!(
+            decide(0, &[last, batch(10, 5, 0)], |_| {}),
+            BatchAction::Report(MirrorEvent::RaiseEpoch(epoch(7)))
+        );
+        for invalid in [batch(30, 2, 0), batch(10, 1, 0), batch(10, 8, 0)] {
+            assert!(matches!(decide(0, &[last, invalid], |_| {}), BatchAction::Invalid(_)));
+        }
+        let diverged: fn(&mut LocalLog) =
+            |it| (it.stop, it.follows_start) = (Some(Stop::Diverged(Some(8))), true);
+        assert_eq!(decide(0, &[last, next], diverged), stop(None));
+        assert_eq!(decide(15, &[later], diverged), stop(Some(Stop::Diverged(None))));
+    }
+
+    #[test]
+    fn a_mirror_that_is_always_behind_still_catches_up_with_earlier_times() {
+        let (mut copier, local) = (Copier::default(), LocalLog::default());
+        copier.verify(&local, SourceLog::default(), 0, false, None).unwrap();
+        for time in 1..100 {
+            copier.on_response(&local, 0, time * 10, time);
+            let behind = time - copier.progress(time * 10 - 25).caught_up_ms;
+            assert!((time.min(3)..=6).contains(&behind), "{behind} at {time}");
+        }
+    }
+}

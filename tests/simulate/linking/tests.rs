@@ -1,0 +1,317 @@
+//! Scenarios of one mirrored partition: each reason to stop, promotions, and group offsets.
+
+use std::ops::Range;
+
+use client::{ConfigChange, GroupOffset, RawConnection};
+use protocol::batch::Compression;
+use protocol::batch::builder::BatchBuilder;
+use protocol::kafka::produce::ProduceResponse;
+use protocol::{ErrorCode, ProducerEpoch, ProducerId};
+
+use super::*;
+
+/// Runs `test` on a source whose topic `t` has the values 0 to 9, and on its mirror.
+fn play(configs: &'static [(&str, &str)], test: impl AsyncFnOnce(&Site, &Site) + 'static) {
+    let sim = Sim::new(1);
+    let played = sim.clone().run(|world| async move {
+        let (old, new) = zip(Site::start(&sim, &world, 1), Site::start(&sim, &world, 2)).await;
+        create_topic(&old.cluster, "t", 1, configs).await;
+        old.write(0..10).await;
+        new.link_to(&old).await;
+        new.check_equal(&old).await;
+        test(&old, &new).await;
+    });
+    played.unwrap_or_else(|stuck| panic!("{stuck}"));
+}
+
+impl Site {
+    /// Writes each value with a new producer, and with its last digit as the key.
+    async fn write(&self, values: Range<u64>) {
+        for value in values {
+            self.put(value, Some(&value.to_be_bytes())).await;
+        }
+    }
+
+    async fn put(&self, key: u64, value: Option<&[u8]>) {
+        let (producer, key) =
+            (Producer::new(&self.cluster, ProducerConfig::default()).unwrap(), [(key % 10) as u8]);
+        producer
+            .send(Record { value, ..Record::to("t").partition(0).key(&key) })
+            .await
+            .unwrap()
+            .await
+            .unwrap();
+    }
+
+    async fn leader(&self) -> i32 {
+        self.admin.describe_topic("t").await.unwrap().partitions[0].leader.unwrap()
+    }
+
+    /// Sends a batch of producer 7, twice if the leader asks for that, and returns its offset.
+    async fn send_sequence(&self, sequence: i32) -> Result<i64, ErrorCode> {
+        let mut batch = BatchBuilder::new(Compression::None);
+        batch.set_producer(ProducerId::new(7).unwrap(), ProducerEpoch::new(0).unwrap(), sequence);
+        batch.append(None, Some(b""), &[], self.world.wall_ms()).unwrap();
+        let (batch, topic) =
+            (batch.take(Vec::new()).unwrap().into(), self.cluster.topic("t").await.unwrap());
+        let connection = RawConnection::open(&self.cluster, self.leader().await).await.unwrap();
+        for _ in 0..2 {
+            let response = connection
+                .produce(&topic, -1, 5_000, [(0, &batch)].into_iter())
+                .unwrap()
+                .await
+                .unwrap();
+            let body: ProduceResponse<'_> = response.decode().unwrap();
+            let it = &body.responses[0].partition_responses[0];
+            match it.error_code {
+                ErrorCode::None => return Ok(it.base_offset),
+                ErrorCode::NotLeaderOrFollower => {}
+                code => return Err(code),
+            }
+        }
+        Err(ErrorCode::NotLeaderOrFollower)
+    }
+
+    async fn set(&self, key: &str, value: &str) {
+        self.admin
+            .alter_configs("t", &[ConfigChange::Set(key.into(), value.into())])
+            .await
+            .unwrap();
+    }
+
+    async fn commit(&self, group: &str, offset: i64) {
+        let offsets = [GroupOffset { topic: "t".into(), partition: 0, offset }];
+        eventually(&self.world, "a commit", async || {
+            self.admin.set_group_offsets(group, &offsets).await
+        })
+        .await;
+    }
+
+    async fn committed(&self, group: &str) -> i64 {
+        self.admin.group_offsets(group).await.unwrap()[0].offset
+    }
+
+    fn kill(&self, nodes: &[ClusterNode]) {
+        nodes.iter().for_each(|it| self.machines.sim.end_process(it.machine()));
+    }
+
+    async fn restart(&self, nodes: &[ClusterNode]) {
+        self.kill(nodes);
+        nodes.iter().for_each(|it| self.machines.start(*it));
+        self.world.sleep(10 * SECOND).await;
+    }
+
+    /// Checks that the mirror stops and keeps `values`, also through a restart. Then resyncs it
+    /// while a replica is down.
+    async fn check_stop(&self, state: PartitionState, values: Range<u64>, discard_from: i64) {
+        self.until("a stop", |it| it.state == state).await;
+        self.restart(&self.nodes).await;
+        self.until("the same stop", |it| {
+            (it.state, it.discard_from) == (state, Some(discard_from))
+        })
+        .await;
+        assert_eq!(self.read("t").await, Vec::from_iter(values));
+        let down = &self.nodes[1..if state == PartitionState::Replaced { 1 } else { 2 }];
+        self.kill(down);
+        self.world.sleep(8 * SECOND).await;
+        self.alter(LinkAction::Resync(vec!["t".into()])).await;
+        self.world.sleep(10 * SECOND).await;
+        self.restart(down).await;
+        self.until_caught_up().await;
+    }
+}
+
+#[test]
+fn an_unclean_election_stops_the_mirror_and_only_the_tail_is_discarded() {
+    play(&[], async |old, new| {
+        old.set("min.insync.replicas", "1").await;
+        old.kill(&old.nodes[1..2]);
+        old.world.sleep(8 * SECOND).await;
+        old.write(10..20).await;
+        new.until_caught_up().await;
+        old.set("unclean.leader.election.enable", "true").await;
+        old.kill(&old.nodes[2..]);
+        old.restart(&old.nodes[1..2]).await;
+        old.write(30..50).await;
+        old.restart(&old.nodes[2..]).await;
+        new.check_stop(PartitionState::Diverged, 0..20, 10).await;
+        new.check_equal(old).await;
+    });
+}
+
+#[test]
+fn a_source_that_is_restored_with_the_same_epochs_is_copied_again_by_every_replica() {
+    play(&[], async |old, new| {
+        let (sim, leader) = (&old.machines.sim, old.leader().await);
+        old.admin.reassign(&[(("t".into(), 0), Some(vec![leader]))]).await.unwrap();
+        old.world.sleep(2 * SECOND).await;
+        let backups = Vec::from_iter(old.nodes.iter().map(|it| sim.disk(it.machine()).crash(1)));
+        for values in [10..20, 30..50] {
+            new.until_caught_up().await;
+            new.set_paused(true).await;
+            old.kill(&old.nodes);
+            old.nodes
+                .iter()
+                .zip(&backups)
+                .for_each(|(node, disk)| sim.set_disk(node.machine(), disk.crash(1)));
+            old.restart(&old.nodes).await;
+            old.write(values).await;
+            new.set_paused(false).await;
+        }
+        new.check_stop(PartitionState::Diverged, 0..20, 0).await;
+        new.check_equal(old).await;
+    });
+}
+
+#[test]
+fn a_recreated_topic_replaces_its_mirror_only_after_a_resync() {
+    play(&[], async |old, new| {
+        old.admin.delete_topic("t").await.unwrap();
+        create_topic(&old.cluster, "t", 1, &[]).await;
+        old.write(30..50).await;
+        new.check_stop(PartitionState::Replaced, 0..10, 0).await;
+        new.check_equal(old).await;
+        assert_eq!(new.admin.deleted_topics().await.unwrap().len(), 1);
+    });
+}
+
+#[test]
+fn an_overtaken_mirror_restarts_unless_it_has_its_own_retention() {
+    play(&[], async |old, new| {
+        for first in [10, 20] {
+            new.set_paused(true).await;
+            old.write(first..first + 10).await;
+            old.admin.delete_records("t", 0, Some(first as i64 + 5)).await.unwrap();
+            new.set_paused(false).await;
+            if first == 20 {
+                new.check_stop(PartitionState::Overtaken, 15..20, 15).await;
+            }
+            new.check_equal(old).await;
+            new.until("a count", |it| it.skipped_records >= 5).await;
+            new.set("retention.ms", "-1").await;
+        }
+    });
+}
+
+#[test]
+fn a_pause_beyond_the_retention_of_tombstones_stops_the_mirror() {
+    let configs = &[
+        ("cleanup.policy", "compact"),
+        ("segment.ms", "500"),
+        ("delete.retention.ms", "2000"),
+        ("min.cleanable.dirty.ratio", "0.01"),
+    ];
+    play(configs, async |old, new| {
+        new.set_paused(true).await;
+        old.put(0, None).await;
+        for _ in 0..15 {
+            old.write(19..20).await;
+            old.world.sleep(SECOND).await;
+        }
+        new.set_paused(false).await;
+        new.check_stop(PartitionState::Stale, 0..10, 0).await;
+        assert_eq!(new.read("t").await[0], 1);
+    });
+}
+
+#[test]
+fn a_planned_promotion_waits_for_transactions_and_deduplicates_a_retry() {
+    play(&[], async |old, new| {
+        assert_eq!(old.send_sequence(0).await, Ok(10));
+        assert_eq!(new.send_sequence(0).await, Err(ErrorCode::PolicyViolation));
+        assert!(
+            new.admin.delete_records("t", 0, None).await.is_err()
+                && new.admin.create_partitions("t", 2).await.is_err()
+        );
+        assert!(new.admin.alter_link(NAME, LinkAction::Delete).await.is_err());
+        let producer = open_transaction(old).await;
+        let options = PromotionOptions {
+            topics: Vec::new(),
+            force: false,
+            quiet_period: SECOND,
+            timeout: 5 * SECOND,
+        };
+        let error = new.admin.promote(NAME, &options, |_| {}).await.unwrap_err().to_string();
+        assert!(error.contains("t:0: a transaction is open"), "{error}");
+        assert_eq!(new.send_sequence(0).await, Err(ErrorCode::NotEnoughReplicas));
+        producer.commit().await.unwrap();
+        new.promote(false).await;
+        assert_eq!((new.send_sequence(0).await, new.send_sequence(1).await), (Ok(10), Ok(13)));
+        assert_eq!(new.read("t").await, Vec::from_iter(0..11));
+        old.write(0..3).await;
+        new.until("a forgotten producer", |it| it.lag.lag_records == Some(3)).await;
+    });
+}
+
+async fn open_transaction(site: &Site) -> Producer {
+    let producer = Producer::new(
+        &site.cluster,
+        ProducerConfig { transactional_id: Some("open".into()), ..Default::default() },
+    )
+    .unwrap();
+    producer.begin().await.unwrap();
+    producer
+        .send(Record::to("t").partition(0).value(&10_u64.to_be_bytes()))
+        .await
+        .unwrap()
+        .await
+        .unwrap();
+    producer
+}
+
+#[test]
+fn after_a_forced_promotion_producers_continue_and_the_loss_is_reported() {
+    play(&[], async |old, new| {
+        assert_eq!(old.send_sequence(0).await, Ok(10));
+        let _open = open_transaction(old).await;
+        new.until_caught_up().await;
+        new.set_cut(old, true);
+        assert_eq!(old.send_sequence(1).await, Ok(12));
+        let report = new.promote(true).await.topics.remove(0).partitions.remove(0);
+        assert_eq!((report.end_offset, report.aborted_transactions[0].1), (12, 11));
+        new.restart(&new.nodes).await;
+        assert_eq!((new.send_sequence(0).await, new.send_sequence(2).await), (Ok(10), Ok(13)));
+        assert_eq!(new.read("t").await, Vec::from_iter(0..10));
+        new.set_cut(old, false);
+        new.until("the whole loss", |it| it.lag.lag_records >= Some(1)).await;
+    });
+}
+
+#[test]
+fn group_offsets_are_capped_and_never_replace_local_commits() {
+    play(&[], async |old, new| {
+        old.commit("ahead", 50).await;
+        old.commit("moved", 3).await;
+        old.world.sleep(15 * SECOND).await;
+        assert_eq!((new.committed("ahead").await, new.committed("moved").await), (10, 3));
+        new.commit("moved", 4).await;
+        new.restart(&new.nodes).await;
+        old.commit("moved", 9).await;
+        old.write(10..12).await;
+        new.promote(false).await;
+        assert_eq!((new.committed("ahead").await, new.committed("moved").await), (12, 4));
+    });
+}
+
+#[test]
+fn a_thousand_producers_write_through_a_chain_of_three_clusters_and_a_failback() {
+    play(&[], async |first, second| {
+        let third = &Site::start(&first.machines.sim, &first.world, 3).await;
+        third.link_to(second).await;
+        // This raises the source's epoch above that of the third cluster.
+        second.promote(false).await;
+        second.write(10..1_010).await;
+        third.check_equal(second).await;
+        let epoch = async |it: &Site| {
+            it.admin.describe_topic("t").await.unwrap().partitions[0].leader_epoch
+        };
+        assert!(epoch(third).await > epoch(second).await);
+        third.promote(false).await;
+        third.write(1_010..1_100).await;
+        first.link_to(third).await;
+        first.check_equal(third).await;
+        first.promote(false).await;
+        first.write(1_100..1_200).await;
+        assert_eq!(first.read("t").await, Vec::from_iter(0..1_200));
+    });
+}
