@@ -105,6 +105,7 @@ impl Settings {
 /// One shard's counters.
 #[derive(Default)]
 struct Sample {
+    /// The CPU time of the shard's thread.
     busy: Duration,
     /// The size of each log, and the traffic counter of a leader, in bytes.
     logs: BTreeMap<TopicPartition, (u64, Option<u64>)>,
@@ -124,7 +125,7 @@ async fn sample_shards(shard: &Rc<Shard>) -> Vec<Sample> {
                 )
             });
             let logs = it.world.collect(logs).await.into_iter().collect();
-            Sample { busy: it.world.loop_lag().sum, logs }
+            Sample { busy: it.world.cpu_time(), logs }
         });
         samples.push(sample.await.unwrap_or_default());
     }
