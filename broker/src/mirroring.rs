@@ -26,6 +26,7 @@ use crate::controller_client::decide::{decide, unexpected};
 use crate::shard::Shard;
 use crate::shard::metrics::Count;
 
+mod acls;
 pub(crate) mod admin;
 mod assign;
 mod copy;
@@ -34,6 +35,7 @@ mod fetcher;
 mod groups;
 pub(crate) mod status;
 mod topics;
+mod watch;
 
 /// The length at which a message is cut, because it may quote the source.
 const MESSAGE_CHARS_MAX: usize = 500;
@@ -130,9 +132,13 @@ impl LinkContext {
 /// Keeps the result of a task's last attempt for `link status`, and logs what is new.
 fn note(shard: &Shard, link: &str, task: &'static str, result: Result<Vec<Obstacle>, LinkError>) {
     shard.metrics.add(Count::LinkErrors, result.is_err().into());
-    let obstacles = result.unwrap_or_else(|error| vec![obstacle(task, &error)]);
     let mut all = shard.replication.links.obstacles.borrow_mut();
     let known = all.entry((link.to_owned(), task)).or_default();
+    // The report of a failover needs the earlier obstacles most when the source is gone.
+    let obstacles = result.unwrap_or_else(|error| {
+        let earlier = known.iter().filter(|it| it.subject != task).cloned();
+        earlier.chain([obstacle(task, &error)]).collect()
+    });
     if *known != obstacles
         && let Some(Obstacle { subject, reason }) = obstacles.iter().find(|it| !known.contains(it))
     {
@@ -184,7 +190,7 @@ async fn supervise(shard: &Rc<Shard>) {
     loop {
         let links = shard.view.image().links().all().clone();
         running.retain(|name, revision| links.get(name).is_some_and(|it| it.revision == *revision));
-        states.obstacles.borrow_mut().retain(|(name, _), _| running.contains_key(name));
+        states.obstacles.borrow_mut().retain(|(name, _), _| links.contains_key(name));
         states.throttled_until.borrow_mut().retain(|name, _| running.contains_key(name));
         states.group_locks.borrow_mut().retain(|name, _| links.contains_key(name));
         for (name, link) in links {

@@ -98,7 +98,7 @@ impl Query for AlterLink {
 pub struct SyncReport {
     /// The topics that are mirrored.
     pub topics: Vec<String>,
-    /// What cannot be copied; at most 1,000.
+    /// What cannot be copied; at most 1,000 topics and ACLs, and 100 groups.
     pub obstacles: Vec<Obstacle>,
 }
 
@@ -138,7 +138,7 @@ pub struct LinkStatus {
     pub source_cluster_id: String,
     /// The settings as text, by the names of their flags.
     pub settings: BTreeMap<String, String>,
-    /// The totals of all mirrors.
+    /// The totals of the mirrors that are neither promoted nor replaced.
     #[serde(flatten)]
     pub lag: Lag,
     /// What cannot be copied.
@@ -254,6 +254,9 @@ pub struct PartitionStatus {
     /// Why it is not copying, or else why a planned promotion would wait.
     #[serde(skip_serializing_if = "is_default")]
     pub reason: Option<String>,
+    /// If it is diverged, the first offset that differs from the source's log, if that is known.
+    #[serde(skip_serializing_if = "is_default")]
+    pub diverged_from: Option<i64>,
     /// If it is stopped, the first offset that a resync discards.
     #[serde(skip_serializing_if = "is_default")]
     pub discard_from: Option<i64>,

@@ -2,7 +2,7 @@
 //!
 //! Times are in milliseconds since the Unix epoch.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use protocol::{LeaderEpoch, TopicId, TopicPartition};
@@ -16,6 +16,10 @@ use crate::scram::SecretBytes;
 pub const EPOCH_MARGIN: i32 = 10_000;
 /// The highest leader epoch that a source may have, so that raising it cannot overflow.
 pub const SOURCE_EPOCH_MAX: i32 = 1 << 30;
+/// The highest offset that a source may have, so that sums over all partitions cannot overflow.
+pub const SOURCE_OFFSET_MAX: i64 = 1 << 45;
+/// The number of [`Rewind`]s that a partition keeps apart.
+const REWINDS_MAX: usize = 8;
 /// The configs that determine which records a topic keeps.
 pub const RETENTION_CONFIGS: [&str; 3] = ["cleanup.policy", "retention.ms", "retention.bytes"];
 /// The topic configs whose effective values follow the source.
@@ -35,6 +39,14 @@ pub const COPIED_CONFIGS: [&str; 14] = [
     "segment.bytes",
     "segment.ms",
 ];
+
+/// The highest leader epoch that a source may have at `now_ms`. It rises by one each second from
+/// 2^28 in 2026, so that a mirror of a source at the limit soon is a valid source itself.
+pub fn source_epoch_max(now_ms: i64) -> i32 {
+    const YEAR_2026_SECONDS: i64 = 1_767_225_600;
+    let seconds = (now_ms / 1_000 - YEAR_2026_SECONDS).max(0);
+    i32::try_from((1 << 28) + seconds).unwrap_or(i32::MAX).min(SOURCE_EPOCH_MAX)
+}
 
 /// What to copy from another cluster, and how to reach it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -134,6 +146,46 @@ pub struct MirrorPartition {
     pub skipped: i64,
     /// Set from the promotion on.
     pub promotion: Option<Promotion>,
+    /// The resyncs that have replaced records, in ascending order of time and of offset.
+    pub rewinds: Vec<Rewind>,
+}
+
+impl MirrorPartition {
+    /// Adds the newest rewind. Merging old ones can make a group repeat records, but not skip any.
+    pub fn add_rewind(&mut self, rewind: Rewind) {
+        self.rewinds.retain(|it| it.offset < rewind.offset);
+        self.rewinds.push(rewind);
+        if self.rewinds.len() > REWINDS_MAX {
+            self.rewinds[0].offset = self.rewinds.remove(0).offset;
+        }
+    }
+
+    /// The highest valid value of a group's position. `is_later` returns whether a rewind came
+    /// after the position was stored.
+    pub fn position_max(&self, is_later: impl Fn(&Rewind) -> bool) -> Option<i64> {
+        self.rewinds.iter().find(|it| is_later(it)).map(|it| it.offset.max(self.start))
+    }
+}
+
+/// A resync after which other records have the offsets from `offset` on. A group that had read
+/// beyond that offset continues there.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Rewind {
+    /// The first offset that may have another record.
+    pub offset: i64,
+    /// When it happened.
+    pub at_ms: i64,
+    /// The leader epoch that it began.
+    pub epoch: LeaderEpoch,
+}
+
+/// Where the leader epochs of a mirror and its source begin to differ.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Divergence {
+    /// The first offset that they do not share.
+    pub offset: i64,
+    /// Whether the mirror can be truncated there. Otherwise a resync empties it.
+    pub can_truncate: bool,
 }
 
 /// An instruction to every replica whose log has not begun `epoch`. Leader epochs cannot convey it,
@@ -151,8 +203,8 @@ pub struct Truncation {
 /// A condition under which copying would make the mirror differ from its source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stop {
-    /// The source's log is shorter or differs. The offset up to which the mirror can be kept.
-    Diverged(Option<i64>),
+    /// The source's log is shorter or differs. `None` if the leader epochs do not show where.
+    Diverged(Option<Divergence>),
     /// The source has deleted the topic, or has another one with its name.
     Replaced,
     /// The source has deleted records that were not copied.
@@ -287,8 +339,8 @@ pub enum LinkRecord {
     Partition(TopicPartition, Box<MirrorPartition>),
     /// Whether a link does not create a topic again, because its mirror was deleted here.
     Excluded(String, String, bool),
-    /// Which link has created an ACL, and may remove it.
-    AclOwner(Acl, Option<String>),
+    /// The links that have copied an ACL. It is removed when none of their sources has it any more.
+    AclOwners(Acl, Vec<String>),
     /// See [`Links::purged_epoch`].
     PurgedEpoch(LeaderEpoch),
 }
@@ -299,8 +351,8 @@ pub struct Links {
     links: Rc<BTreeMap<String, Rc<Link>>>,
     mirrors: SortedMap<TopicId, Mirror>,
     partitions: SortedMap<TopicPartition, MirrorPartition>,
-    excluded: Rc<BTreeSet<(String, String)>>,
-    acls: Rc<BTreeMap<Acl, String>>,
+    excluded: SortedMap<(String, String), ()>,
+    acls: SortedMap<Acl, Vec<String>>,
     /// No log of a purged topic has a higher leader epoch, unless it is below [`EPOCH_MARGIN`]. A
     /// mirror can bring such a topic's id back while a broker still has that log.
     pub purged_epoch: LeaderEpoch,
@@ -339,12 +391,17 @@ impl Links {
 
     /// See [`LinkRecord::Excluded`].
     pub fn is_excluded(&self, link: &str, topic: &str) -> bool {
-        self.excluded.contains(&(link.to_owned(), topic.to_owned()))
+        self.excluded.get(&(link.to_owned(), topic.to_owned())).is_some()
     }
 
-    /// See [`LinkRecord::AclOwner`].
-    pub fn acl_owners(&self) -> &BTreeMap<Acl, String> {
-        &self.acls
+    /// See [`LinkRecord::AclOwners`]. An ACL that a client has created has none.
+    pub fn owners_of(&self, acl: &Acl) -> &[String] {
+        self.acls.get(acl).map_or(&[], Vec::as_slice)
+    }
+
+    /// The copied ACLs with their owners.
+    pub fn acls(&self) -> impl Iterator<Item = (&Acl, &Vec<String>)> {
+        self.acls.iter()
     }
 
     pub(crate) fn apply(&mut self, record: &LinkRecord) {
@@ -354,21 +411,20 @@ impl Links {
             }
             LinkRecord::Link(name, None) => {
                 Rc::make_mut(&mut self.links).remove(&name);
-                Rc::make_mut(&mut self.excluded).retain(|it| it.0 != name);
-                Rc::make_mut(&mut self.acls).retain(|_, link| *link != name);
+                for (key, ()) in self.excluded.clone().iter().filter(|it| it.0.0 == name) {
+                    self.excluded.remove(key);
+                }
+                // Its promoted topics still need these ACLs, whatever another source does.
+                for (acl, _) in self.acls.clone().iter().filter(|it| it.1.contains(&name)) {
+                    self.acls.remove(acl);
+                }
             }
             LinkRecord::Mirror(id, mirror) => _ = self.mirrors.insert(id, mirror),
             LinkRecord::Partition(id, state) => _ = self.partitions.insert(id, *state),
-            LinkRecord::Excluded(link, topic, true) => {
-                _ = Rc::make_mut(&mut self.excluded).insert((link, topic));
-            }
-            LinkRecord::Excluded(link, topic, false) => {
-                _ = Rc::make_mut(&mut self.excluded).remove(&(link, topic));
-            }
-            LinkRecord::AclOwner(acl, Some(link)) => {
-                _ = Rc::make_mut(&mut self.acls).insert(acl, link);
-            }
-            LinkRecord::AclOwner(acl, None) => _ = Rc::make_mut(&mut self.acls).remove(&acl),
+            LinkRecord::Excluded(link, topic, true) => _ = self.excluded.insert((link, topic), ()),
+            LinkRecord::Excluded(link, topic, false) => _ = self.excluded.remove(&(link, topic)),
+            LinkRecord::AclOwners(acl, links) if links.is_empty() => _ = self.acls.remove(&acl),
+            LinkRecord::AclOwners(acl, links) => _ = self.acls.insert(acl, links),
             LinkRecord::PurgedEpoch(epoch) => self.purged_epoch = epoch,
         }
     }
@@ -396,19 +452,33 @@ impl Links {
                     .map(|(id, it)| LinkRecord::Partition(*id, Box::new(it.clone()))),
             )
             .chain(
-                self.excluded
-                    .iter()
-                    .cloned()
-                    .map(|(link, topic)| LinkRecord::Excluded(link, topic, true)),
+                self.excluded.iter().map(|((link, topic), ())| {
+                    LinkRecord::Excluded(link.clone(), topic.clone(), true)
+                }),
             )
             .chain(
                 self.acls
                     .iter()
-                    .map(|(acl, link)| LinkRecord::AclOwner(acl.clone(), Some(link.clone()))),
+                    .map(|(acl, links)| LinkRecord::AclOwners(acl.clone(), links.clone())),
             )
             .chain(
                 (self.purged_epoch > LeaderEpoch::ZERO)
                     .then_some(LinkRecord::PurgedEpoch(self.purged_epoch)),
             )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_position_is_never_above_the_offset_of_a_later_rewind() {
+        let (mut state, offsets) = (MirrorPartition::default(), [50, 10].into_iter().chain(20..30));
+        for (at_ms, offset) in (0..).zip(offsets) {
+            state.add_rewind(Rewind { offset, at_ms, epoch: LeaderEpoch::ZERO });
+        }
+        let found = [0, 4, 5, 11, 12].map(|ms| state.position_max(|it| it.at_ms >= ms));
+        assert_eq!(found, [Some(10), Some(10), Some(23), Some(29), None]);
     }
 }

@@ -336,9 +336,10 @@ impl RemoteLog {
     }
 
     /// Removes the entries below `start`, or all of them if `generation` is newer. Returns false,
-    /// and changes nothing, if either value would decrease.
+    /// and changes nothing, if the generation would decrease, or the start within one. A mirror
+    /// that is copied again starts a new generation at a lower offset.
     pub fn advance(&mut self, generation: u32, start: i64) -> bool {
-        if generation < self.generation || start < self.start {
+        if (generation, start) < (self.generation, self.start) {
             return false;
         }
         if generation > self.generation {

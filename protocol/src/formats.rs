@@ -43,10 +43,10 @@ pub const REMOTE_MANIFESTS: i16 = 6;
 pub const BALANCER: i16 = 7;
 
 /// From this level on, the metadata holds cluster links and mirrors.
-pub const LINKS: i16 = 7;
+pub const LINKS: i16 = 8;
 
 /// The highest level that this release supports.
-pub const NEWEST: i16 = BALANCER;
+pub const NEWEST: i16 = LINKS;
 
 /// A description of each level, for operators.
 pub const LEVELS: &[(i16, &str)] = &[
@@ -76,8 +76,9 @@ pub const LEVELS: &[(i16, &str)] = &[
         BALANCER,
         "the controller rebuilds the replicas of lost brokers, relieves full disks and repairs \
          the rack spread by itself, unless balancer.mode is off; a broker can have several log \
-         directories; links mirror the topics of other clusters",
+         directories",
     ),
+    (LINKS, "links mirror the topics of other clusters"),
 ];
 
 const _: () = assert!(LEVELS.len() == NEWEST as usize);

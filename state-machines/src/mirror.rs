@@ -4,8 +4,7 @@
 //! epochs of the two logs, and the first fetch repeats the mirror's last batch. Nothing is appended
 //! unless both agree.
 
-use metadata::links::{MirrorEvent, Progress, Stop};
-use metadata::remote::OFFSET_MAX;
+use metadata::links::{Divergence, MirrorEvent, Progress, SOURCE_OFFSET_MAX, Stop};
 use protocol::LeaderEpoch;
 use protocol::batch::{Attributes, BatchHeader};
 use protocol::mutation::{self, Bug};
@@ -27,8 +26,11 @@ pub struct LocalLog {
     pub epoch: LeaderEpoch,
     /// The stored reason not to copy.
     pub stop: Option<Stop>,
-    /// Whether records below the source's log start offset may be discarded unasked.
-    pub follows_start: bool,
+    /// Whether it was an ordinary partition, and has not caught up since. Its last records may be
+    /// the only copy.
+    pub is_adopted: bool,
+    /// Whether it keeps records that the source has deleted.
+    pub has_own_retention: bool,
     /// The current time in milliseconds since the Unix epoch.
     pub now_ms: i64,
 }
@@ -51,13 +53,13 @@ pub struct SourceLog {
 /// What to do with a fetched batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BatchAction {
-    /// Append it unchanged.
+    /// The batch continues the log.
     Append,
-    /// The mirror has it already.
+    /// The log already has the batch.
     Skip,
-    /// Ignore it and the rest, report the event, and verify again.
+    /// Ignore the rest of the response, report the event, and verify again.
     Report(MirrorEvent),
-    /// No correct source sends it.
+    /// No correct source sends such a batch, for this reason.
     Invalid(&'static str),
 }
 
@@ -70,7 +72,8 @@ pub struct Copier {
     expected: Option<BatchHeader>,
     /// Whether the logs were seen to agree, rather than not seen to differ.
     is_proven: bool,
-    /// An earlier high watermark of the source that is yet to be reached, and its time.
+    /// A high watermark of the source, and when it was read. A mirror of a busy source never
+    /// reaches the newest one, so its lag in time is measured with this one.
     target: Option<(i64, i64)>,
     progress: Progress,
 }
@@ -144,11 +147,22 @@ impl Copier {
         if shared_end < local.end && !mutation::on(Bug::MirrorEpochsNotCompared) {
             // Epochs whose records are deleted seem to end at the log start offset.
             return Err(Stop::Diverged(
-                Some(shared_end).filter(|it| can_truncate && *it > source.start),
+                (shared_end > source.start)
+                    .then_some(Divergence { offset: shared_end, can_truncate }),
             ));
         }
-        if source.end < local.end {
+        // The offsets of records that were deleted here may hold other records on the source.
+        let hides_records = local.is_adopted && local.is_empty && source.start < local.end;
+        if source.end < local.end || hides_records {
             return Err(Stop::Diverged(None));
+        }
+        // Following this log start offset would delete records that were never compared.
+        if local.is_adopted
+            && !local.is_empty
+            && !local.has_own_retention
+            && source.start >= local.end
+        {
+            return Err(Stop::Overtaken);
         }
         self.expected =
             last.filter(|_| local.end > source.start && !mutation::on(Bug::MirrorBatchNotCompared));
@@ -181,7 +195,7 @@ impl Copier {
         let Some(source) = self.source else { return BatchAction::Skip };
         let (base, next) = (batch.base_offset(), next_offset(batch));
         // The checksum covers neither the offset nor the epoch.
-        if next > OFFSET_MAX || base > local.end && base >= source.end {
+        if next > SOURCE_OFFSET_MAX || base > local.end && base >= source.end {
             return BatchAction::Invalid("its offset is beyond the source's high watermark");
         }
         let Some(epoch) = LeaderEpoch::new(batch.leader_epoch()).filter(|it| *it <= source.epoch)
@@ -254,7 +268,7 @@ impl Copier {
     }
 
     fn overtaken(&self, local: &LocalLog, start: i64) -> MirrorEvent {
-        match local.is_empty || local.follows_start {
+        match local.is_empty || !local.is_adopted && !local.has_own_retention {
             true => MirrorEvent::Restart {
                 start,
                 skipped: if local.end == 0 { 0 } else { start - local.end },
@@ -326,12 +340,12 @@ mod tests {
         assert_eq!(decide(0, &[last, later], |it| it.now_ms = 100), BatchAction::Append);
         assert_eq!(decide(0, &[last, later], |it| it.now_ms = 101), stop(Some(Stop::Stale)));
         assert_eq!(decide(0, &[batch(9, 2, 1)], |_| {}), stop(Some(Stop::Diverged(None))));
-        assert_eq!(decide(15, &[later], |_| {}), stop(Some(Stop::Overtaken)));
-        let restart = MirrorEvent::Restart { start: 15, skipped: 5 };
         assert_eq!(
-            decide(15, &[later], |it| it.follows_start = true),
-            BatchAction::Report(restart)
+            decide(15, &[later], |it| it.has_own_retention = true),
+            stop(Some(Stop::Overtaken))
         );
+        let restart = MirrorEvent::Restart { start: 15, skipped: 5 };
+        assert_eq!(decide(15, &[later], |_| {}), BatchAction::Report(restart));
         assert_eq!(
             decide(0, &[last, batch(10, 5, 0)], |_| {}),
             BatchAction::Report(MirrorEvent::RaiseEpoch(epoch(7)))
@@ -339,8 +353,7 @@ mod tests {
         for invalid in [batch(30, 2, 0), batch(10, 1, 0), batch(10, 8, 0)] {
             assert!(matches!(decide(0, &[last, invalid], |_| {}), BatchAction::Invalid(_)));
         }
-        let diverged: fn(&mut LocalLog) =
-            |it| (it.stop, it.follows_start) = (Some(Stop::Diverged(Some(8))), true);
+        let diverged: fn(&mut LocalLog) = |it| it.stop = Some(Stop::Diverged(None));
         assert_eq!(decide(0, &[last, next], diverged), stop(None));
         assert_eq!(decide(15, &[later], diverged), stop(Some(Stop::Diverged(None))));
     }

@@ -49,8 +49,13 @@ impl Site {
     async fn start(sim: &Sim, world: &World, number: u8) -> Self {
         let mut machines = Machines::new(sim, 1 + usize::from(world.random().is_multiple_of(3)));
         machines.only_coordinator = Some(number);
-        machines.settings =
-            vec![("offsets.topic.num.partitions", 3), ("log.cleaner.backoff.ms", 200)];
+        machines.settings = vec![
+            ("offsets.topic.num.partitions", 3),
+            ("offsets.retention.minutes", 5),
+            ("offsets.retention.check.interval.ms", 5_000),
+            ("log.retention.check.interval.ms", 1_000),
+            ("log.cleaner.backoff.ms", 200),
+        ];
         let brokers = (3 * number - 2..=3 * number).map(ClusterNode::Broker);
         let bootstrap =
             Vec::from_iter(brokers.clone().map(|it| it.address(KAFKA).to_string())).join(",");
@@ -400,10 +405,19 @@ pub(crate) async fn simulate(sim: Sim, world: World) -> Totals {
     history.check(&new).await;
 
     new.set_cut(&old, false);
+    // An empty log cannot be compared with its new source, and must get all of that one's records.
+    let is_emptied = is_forced && world.random().is_multiple_of(3);
+    if is_emptied {
+        eventually(&world, "a deletion", async || {
+            old.admin.delete_records(TOPICS[0], 0, None).await
+        })
+        .await;
+    }
     old.link_to(&new).await;
     let status = old
         .until("a comparison", |it| {
-            [PartitionState::Mirroring, PartitionState::Diverged].contains(&it.state)
+            [PartitionState::Mirroring, PartitionState::Diverged, PartitionState::Overtaken]
+                .contains(&it.state)
         })
         .await;
     assert!(is_forced || status.topics.iter().all(|it| !it.state.is_stopped()), "{status:?}");

@@ -22,6 +22,7 @@ use crate::controller_client::decide::ChangeError;
 use crate::coordinators::internal_topics;
 use crate::partitions::partition::Partition;
 use crate::partitions::partition::boundaries::repeat_deletions;
+use crate::partitions::partition::mirror::mirror_config;
 use crate::shard::limits::{self, Limit};
 use crate::shard::settings;
 use crate::shard::view::MetadataChange;
@@ -470,6 +471,9 @@ impl Shard {
 
     /// Returns the topic's configuration. Topics with equal configs of their own share it.
     fn config_of(&self, image: &Image, topic: &Topic, configs: &mut Configs) -> Rc<TopicConfig> {
+        if let Some(mirror) = image.links().read_only(topic.id) {
+            return Rc::new(mirror_config(settings::topic_config(self, image, topic), mirror));
+        }
         if let Some(config) = configs.get(&topic.configs) {
             return Rc::clone(config);
         }

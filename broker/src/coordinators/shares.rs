@@ -219,7 +219,7 @@ impl Shares {
             let snapshot = one.inspect(window::Window::snapshot)?;
             Some((one.partition.high_watermark() - snapshot.start - snapshot.finished()).max(0))
         };
-        self.partitions.borrow().values().filter_map(lag).sum()
+        self.partitions.borrow().values().filter_map(lag).fold(0, i64::saturating_add)
     }
 }
 

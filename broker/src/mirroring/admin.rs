@@ -53,7 +53,7 @@ async fn current(shard: &Rc<Shard>, name: &str) -> Result<Rc<Link>, CommandError
 async fn run(shard: &Rc<Shard>, name: &str, action: LinkAction) -> Result<SyncReport, LinkError> {
     if shard.view.image().formats() < formats::LINKS {
         return Err(LinkError::invalid(
-            "Links need format level 7; run 'corelog cluster finalize'.",
+            "Links need format level 8; run 'corelog cluster finalize'.",
         ));
     }
     if topic_name::check(name).is_err() {
@@ -76,7 +76,8 @@ async fn run(shard: &Rc<Shard>, name: &str, action: LinkAction) -> Result<SyncRe
             return topics::sync(&context().await?, SyncOptions::default()).await;
         }
         LinkAction::SyncGroups => {
-            return groups::sync(&context().await?, true).await.map(|()| SyncReport::default());
+            let obstacles = groups::sync(&context().await?, groups::Pass::Final).await?;
+            return Ok(SyncReport { topics: Vec::new(), obstacles });
         }
         LinkAction::StoreProgress => {
             for id in ShardId::all(shard.count()) {
@@ -193,8 +194,13 @@ async fn configure(
     }
     // The link is stored, so a failure is only an obstacle.
     let synced = topics::sync(&context, options).await;
-    Ok(synced.unwrap_or_else(|error| SyncReport {
+    let mut report = synced.unwrap_or_else(|error| SyncReport {
         topics: Vec::new(),
         obstacles: vec![obstacle(topics::TASK, &error)],
-    }))
+    });
+    if is_dry_run {
+        let checked = groups::sync(&context, groups::Pass::DryRun).await;
+        report.obstacles.extend(checked.unwrap_or_else(|it| vec![obstacle(groups::TASK, &it)]));
+    }
+    Ok(report)
 }

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use client::{SourceMetadata, SourcePartition};
 use metadata::Image;
-use metadata::links::{MirrorEvent, MirrorState, SOURCE_EPOCH_MAX, Stop};
+use metadata::links::{MirrorEvent, MirrorState, Stop, source_epoch_max};
 use protocol::ErrorCode;
+use protocol::native::PAYLOAD_BYTES_MAX;
 use runtime::sync::Semaphore;
 
 use super::copy::{CopyError, LedMirror};
@@ -25,8 +26,7 @@ const PARTITIONS_MAX: usize = 2_000;
 
 pub(super) async fn run(context: Rc<LinkContext>) {
     let (shard, world) = (&context.shard, &context.shard.world);
-    let (mut fetchers, mut refreshed) =
-        (BTreeMap::<String, Vec<Weak<Fetcher>>>::new(), world.now());
+    let (mut fetchers, mut refreshed) = (BTreeMap::<_, Vec<Weak<Fetcher>>>::new(), world.now());
     let turns = Rc::new(Semaphore::new(fetcher::CONCURRENT_MAX));
     loop {
         let (image, now) = (shard.view.image(), world.now());
@@ -51,7 +51,7 @@ pub(super) async fn run(context: Rc<LinkContext>) {
             let found = context.source.metadata(Some(&Vec::from_iter(names))).await;
             let found = found.map_err(|error| Rc::from(LinkError::from(error).to_string()));
             for mirror in due.iter().filter(|it| it.is_current()) {
-                let located = found.as_ref().map(|it| locate(&image, it, mirror));
+                let located = found.as_ref().map(|it| locate(&image, it, mirror, world.wall_ms()));
                 match (mirror.state.assigned.get(), located) {
                     (Some(epoch), Ok(Ok((_, now)))) if now.leader_epoch > epoch => {
                         mirror.release(None);
@@ -80,7 +80,11 @@ pub(super) async fn run(context: Rc<LinkContext>) {
                         });
                     }
                     (None, Ok(Ok((address, partition)))) => {
-                        let running = fetchers.entry(address.to_owned()).or_default();
+                        // An oversized batch fails its whole connection.
+                        let allows_oversized = mirror.partition.config().max_message_bytes as usize
+                            > PAYLOAD_BYTES_MAX;
+                        let running =
+                            fetchers.entry((address.to_owned(), allows_oversized)).or_default();
                         let free = running
                             .iter()
                             .filter_map(Weak::upgrade)
@@ -111,6 +115,7 @@ fn locate<'a>(
     image: &Image,
     found: &'a SourceMetadata,
     mirror: &LedMirror,
+    now_ms: i64,
 ) -> Result<(&'a str, SourcePartition), CopyError> {
     let (id, missing) =
         (mirror.partition.id, CopyError::Source(ErrorCode::UnknownTopicOrPartition));
@@ -129,7 +134,7 @@ fn locate<'a>(
         .and_then(|it| found.brokers.get(&it))
         .ok_or(CopyError::Source(ErrorCode::LeaderNotAvailable))?;
     match partition.leader_epoch {
-        leader_epoch @ 0..=SOURCE_EPOCH_MAX => {
+        leader_epoch @ 0.. if leader_epoch <= source_epoch_max(now_ms) => {
             Ok((address, SourcePartition { index: id.index.get(), leader_epoch, topic }))
         }
         _ => Err(CopyError::InvalidResponse),

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::SourceFetch;
-use metadata::links::MirrorEvent;
-use metadata::remote::OFFSET_MAX;
+use metadata::links::{MirrorEvent, SOURCE_OFFSET_MAX, Stop};
 use protocol::batch::{
     BatchHeader, HEADER_BYTES, LEADER_EPOCH_AT, LENGTH_AT, LENGTH_COVERS_FROM, MAGIC_AT, legacy,
 };
@@ -23,6 +22,8 @@ use crate::shard::metrics::Count;
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// The longest backoff, and how often a stopped mirror is compared with its source again.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// The same for the stops that rarely end by themselves, and whose check fetches a full response.
+const SLOW_RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// An election on the source causes this many failures in a row, which are not logged.
 const QUIET_FAILURES: u32 = 2;
 /// The limit on the decompressed size of a message in an old format.
@@ -39,6 +40,8 @@ pub(super) enum CopyError {
     InvalidResponse,
     #[error("the source sent an invalid batch after offset {0}: {1}")]
     InvalidBatch(i64, String),
+    #[error("the source no longer compacts the topic, and its cleanup.policy is not copied yet")]
+    OutdatedPolicy,
     #[error("cannot append to the mirror: {0}")]
     Append(#[from] AppendError),
     #[error("cannot read the mirror's last batch: {0}")]
@@ -140,10 +143,10 @@ impl LedMirror {
             Err(error) => self.fail(&error.to_string().into()),
             Ok(Some(event)) if self.is_current() => {
                 self.state.error.take();
-                self.release(Some(if matches!(event, MirrorEvent::Stop(Some(_))) {
-                    RECHECK_INTERVAL
-                } else {
-                    RETRY_BACKOFF
+                self.release(Some(match event {
+                    MirrorEvent::Stop(Some(Stop::Stale | Stop::Overtaken)) => SLOW_RECHECK_INTERVAL,
+                    MirrorEvent::Stop(Some(_)) => RECHECK_INTERVAL,
+                    _ => RETRY_BACKOFF,
                 }));
                 if event != MirrorEvent::Stop(self.local().stop) {
                     self.state.event.replace(Some(event));
@@ -165,8 +168,11 @@ impl LedMirror {
                 .or_else(|| LeaderEpoch::new(image.remote_log(id)?.last()?.last_epoch())),
             epoch: self.partition.epoch(),
             stop: stored.and_then(|it| it.stop),
-            follows_start: stored.is_some_and(|it| !it.is_adopted)
-                && image.links().mirror(id.topic).is_some_and(|it| !it.has_own_retention()),
+            is_adopted: stored.is_some_and(|it| it.is_adopted),
+            has_own_retention: image
+                .links()
+                .mirror(id.topic)
+                .is_some_and(metadata::links::Mirror::has_own_retention),
             now_ms: self.shard.world.wall_ms(),
         }
     }
@@ -186,13 +192,23 @@ impl LedMirror {
         Ok(BatchHeader::peek(&header).copied())
     }
 
+    /// Whether the mirror is compacted because its source was.
+    pub(super) fn follows_compaction(&self) -> bool {
+        let image = self.shard.view.image();
+        self.partition.config().cleanup.compact
+            && image
+                .links()
+                .mirror(self.partition.id.topic)
+                .is_some_and(|it| !it.is_overridden("cleanup.policy"))
+    }
+
     /// Compares the logs. `epoch_end` is the source's response for the mirror's last epoch.
     pub(super) async fn verify(
         &self,
         mut source: SourceLog,
         epoch_end: (i32, i64),
     ) -> Result<Option<MirrorEvent>, CopyError> {
-        if source.start < 0 || source.start > source.end || source.end > OFFSET_MAX {
+        if source.start < 0 || source.start > source.end || source.end > SOURCE_OFFSET_MAX {
             return Err(CopyError::InvalidResponse);
         }
         let last = self.last_batch().await?;
@@ -213,12 +229,16 @@ impl LedMirror {
         };
         let (image, id) = (self.shard.view.image(), self.partition.id);
         // The source's compaction may have dropped records in favor of those that it has lost.
-        let has_all_keys =
-            !config.cleanup.compact || image.links().partition(id).is_some_and(|it| it.is_adopted);
+        let has_all_keys = !config.cleanup.compact || local.is_adopted;
         let can_truncate = has_all_keys
             && shared > log.log_start_offset()
             && log.can_truncate_committed(shared)
             && image.remote_log(id).is_none_or(|it| it.next() <= shared.get());
+        // If this log lacks the source's epoch, the logs may differ earlier (KIP-279). Only the
+        // comparison after a truncation would show that.
+        let is_exact =
+            local.last_epoch <= Some(epoch) || log.epoch_end(epoch).is_some_and(|it| it.0 == epoch);
+        let shared = if is_exact || can_truncate { shared } else { Offset::ZERO };
         let own_ms = i64::try_from(config.delete_retention_ms).unwrap_or(i64::MAX);
         let is_overridden = image
             .links()
@@ -242,7 +262,7 @@ impl LedMirror {
         sent_ms: i64,
     ) -> Result<Option<MirrorEvent>, CopyError> {
         let (SourceFetch { start, end, mut records }, copier) = (fetched, &self.state.copier);
-        if !(0..=OFFSET_MAX).contains(&end) || start > end {
+        if !(0..=SOURCE_OFFSET_MAX).contains(&end) || start > end {
             return Err(CopyError::InvalidResponse);
         }
         let (mut local, mut converted) = (self.local(), Bytes::new());
@@ -256,6 +276,14 @@ impl LedMirror {
                 self.state.error.take();
                 return Ok(copier.borrow_mut().after_response(&local));
             };
+            // A message in an old format has its last offset, so skipping it needs no
+            // decompression.
+            let offset = entry.first_chunk().copied().map(i64::from_be_bytes);
+            if legacy::is_message_set(entry) && offset < Some(local.end - 1) {
+                *rest = rest.slice(entry.len()..);
+                self.shard.world.yield_if_needed().await;
+                continue;
+            }
             if needs_conversion(entry) {
                 let (input, epoch) = (records.clone(), local.last_epoch.unwrap_or_default());
                 let result = self.shard.world.blocking(move || convert(&input, epoch)).await;

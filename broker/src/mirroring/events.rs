@@ -49,11 +49,14 @@ pub(super) async fn run(shard: &Rc<Shard>) {
 
 async fn follow_log_start(shard: &Rc<Shard>, partition: Rc<Partition>) {
     let source = partition.mirror().and_then(|it| it.copier.borrow().verified());
+    // Beyond the log's end, the copier decides between a restart and a stop.
+    let source = source.filter(|it| it.start <= partition.log.log_end_offset().get());
     let start = source.map_or(0, |it| it.start).min(partition.high_watermark());
     if start > 0
         && start > tiered::log_start(shard, &partition.log)
         && !partition.has_resigned()
         && partition.is_verified_mirror(shard)
+        && shard.view.image().links().partition(partition.id).is_some_and(|it| !it.is_adopted)
         && shard
             .view
             .image()

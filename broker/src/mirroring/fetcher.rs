@@ -89,8 +89,14 @@ impl Fetcher {
         let (shard, world) = (&self.context.shard, &self.context.shard.world);
         let connection = self.context.source.connect(address).await?;
         let rate = Some(self.context.link.bytes_per_second).filter(|it| *it > 0);
-        let (mut fetch_bytes, mut uncommitted, mut ends_read) =
-            (FETCH_BYTES.start, Vec::new(), world.now());
+        // With a rate limit, all fetchers together must not use up more than a moment at once.
+        let (least, most) = match rate {
+            Some(rate) => {
+                ((rate / 256).clamp(1, FETCH_BYTES.start), (rate / 4).clamp(1, FETCH_BYTES.end))
+            }
+            None => (FETCH_BYTES.start, FETCH_BYTES.end),
+        };
+        let (mut fetch_bytes, mut uncommitted) = (least, Vec::new());
         loop {
             self.entries.borrow_mut().retain(|it| it.0.is_current());
             if self.len() == 0 {
@@ -100,24 +106,9 @@ impl Fetcher {
             let turn = self.turns.acquire(1).await;
             self.verify(&connection).await?;
             let (began, mut appended) = (world.now(), Vec::new());
-            let bytes = self
-                .fetch(
-                    &connection,
-                    fetch_bytes.min(rate.map_or(u64::MAX, |it| it.div_ceil(4))),
-                    &mut appended,
-                )
-                .await?;
-            let took = world.now().since(began);
-            if began.since(ends_read) >= FAST / 2 {
-                ends_read = began;
-                self.read_log_ends(&connection).await?;
-            }
+            let fetched = self.fetch(&connection, fetch_bytes, &mut appended).await?;
+            let (took, bytes) = (world.now().since(began), fetched.unwrap_or(0));
             drop(turn);
-            if took > 4 * FAST {
-                fetch_bytes = (fetch_bytes / 2).max(FETCH_BYTES.start);
-            } else if took < FAST && bytes >= fetch_bytes / 2 {
-                fetch_bytes = (fetch_bytes * 2).min(FETCH_BYTES.end);
-            }
             let interval = match bytes {
                 _ if appended.is_empty() => {
                     IDLE_INTERVAL.max(INTERVAL_PER_PARTITION * self.len() as u32)
@@ -131,6 +122,11 @@ impl Fetcher {
                 }
                 None => Duration::ZERO,
             };
+            if fetched.is_none() || took > 4 * FAST || throttled > FAST {
+                fetch_bytes = (fetch_bytes / 2).max(least);
+            } else if took < FAST && throttled < FAST / 4 && bytes >= fetch_bytes / 2 {
+                fetch_bytes = (fetch_bytes * 2).min(most);
+            }
             world.sleep(interval.saturating_sub(took).max(throttled)).await;
             // Otherwise a long copy would outrun the followers until they leave the ISR.
             let previous = std::mem::replace(&mut uncommitted, appended);
@@ -171,7 +167,7 @@ impl Fetcher {
         let epochs = Vec::from_iter(new.iter().map(|it| (&it.1, last_epoch(it))));
         let names = Vec::from_iter(BTreeSet::from_iter(new.iter().map(|it| it.1.topic.name())));
         let offsets = |timestamp| connection.offsets(timestamp, new.iter().map(|it| &it.1));
-        let configs = connection.configs(&names, &["delete.retention.ms"]);
+        let configs = connection.configs(&names, &["cleanup.policy", "delete.retention.ms"]);
         let (epoch_ends, starts, ends, configs) =
             try_join4(connection.epoch_ends(&epochs), offsets(EARLIEST), offsets(LATEST), configs)
                 .await?;
@@ -185,15 +181,18 @@ impl Fetcher {
                     end: ends[at]?.1,
                     epoch: LeaderEpoch::new(source.leader_epoch).unwrap_or_default(),
                     delete_retention_ms: configs
-                        .values()
-                        .find_map(|it| it.parse().ok())
+                        .get("delete.retention.ms")
+                        .and_then(|it| it.parse().ok())
                         .unwrap_or(0),
                     has_id: !source.topic.id().is_zero(),
                 };
-                Ok((log, epoch_ends[at]?))
+                let compacts =
+                    configs.get("cleanup.policy").is_some_and(|it| it.contains("compact"));
+                Ok((log, epoch_ends[at]?, compacts))
             };
             mirror.conclude(match reported() {
-                Ok((log, epoch_end)) => mirror.verify(log, epoch_end).await,
+                Ok((.., false)) if mirror.follows_compaction() => Err(CopyError::OutdatedPolicy),
+                Ok((log, epoch_end, _)) => mirror.verify(log, epoch_end).await,
                 Err(code) => Err(CopyError::Source(code)),
             });
             self.context.shard.world.yield_if_needed().await;
@@ -201,17 +200,18 @@ impl Fetcher {
         Ok(())
     }
 
-    /// Returns the bytes received, and lists the partitions that have grown with their new ends.
+    /// Returns the bytes received, or `None` if the source's quota has emptied the response. Lists
+    /// the partitions that have grown with their new ends.
     async fn fetch(
         &self,
         connection: &SourceConnection,
         bytes_max: u64,
         appended: &mut Vec<(Rc<Partition>, i64)>,
-    ) -> Result<u64, ClientError> {
+    ) -> Result<Option<u64>, ClientError> {
         let (world, entries) =
             (&self.context.shard.world, self.select(|it| fetch_offset(it).is_some()));
         if entries.is_empty() {
-            return Ok(0);
+            return Ok(Some(0));
         }
         // Each fetcher holds the semaphore, and must get its turn within the usual wait.
         let wait_ms = FETCH_WAIT_MS * CONCURRENT_MAX
@@ -223,10 +223,13 @@ impl Fetcher {
             bytes_max: bytes_max as i32,
             partition_bytes_max: FETCH_BYTES.end as i32,
         };
-        let (sent_ms, mut bytes, mut last_served) = (world.wall_ms(), 0, None);
+        let (sent_ms, mut bytes) = (world.wall_ms(), 0);
+        // First, so that these ends are as new as the time of contact that the response gives.
+        self.read_log_ends(connection).await?;
         let results = connection
             .fetch(limits, entries.iter().map(|it| (&it.1, fetch_offset(&it.0).unwrap_or(0))))
             .await?;
+        let Some(results) = results else { return Ok(None) };
         for (entry, result) in entries.iter().zip(results).filter(|it| it.0.0.is_current()) {
             let (mirror, log) = (&entry.0, &entry.0.partition.log);
             let (before, received) =
@@ -238,15 +241,18 @@ impl Fetcher {
             });
             if log.log_end_offset() > before {
                 appended.push((Rc::clone(&mirror.partition), log.log_end_offset().get()));
-                last_served = Some(entry);
             }
             world.yield_if_needed().await;
         }
         // Without a fetch session, the source serves the partitions in the order of the request.
-        let mut all = self.entries.borrow_mut();
-        let served = last_served.and_then(|last| all.iter().position(|it| Rc::ptr_eq(it, last)));
-        all.rotate_left(served.map_or(0, |it| it + 1));
-        Ok(bytes)
+        if !appended.is_empty() {
+            let served = BTreeSet::from_iter(appended.iter().map(|it| it.0.id));
+            let topics = BTreeSet::from_iter(served.iter().map(|it| it.topic));
+            self.entries.borrow_mut().sort_by_cached_key(|it| {
+                (topics.contains(&it.0.partition.id.topic), served.contains(&it.0.partition.id))
+            });
+        }
+        Ok(Some(bytes))
     }
 
     /// A promotion also waits for the records that the source has acknowledged but not committed.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use client::SourceConnection;
 use futures_util::{StreamExt, stream};
+use inspect::links::Obstacle;
 use metadata::links::MirrorState;
 use protocol::kafka::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
@@ -14,14 +15,18 @@ use protocol::mutation::{self, Bug};
 use protocol::{ErrorCode, TopicPartition};
 use runtime::sync::Semaphore;
 
-use super::{LinkContext, LinkError, note};
+use super::{LinkContext, LinkError, note, obstacle};
 use crate::coordinators::groups::{self, TopicOffsets};
 use crate::partitions::list_offsets::{OffsetQuery, OffsetSpec, VERIFIED_END, look_up};
 use crate::partitions::scatter;
 
 pub(super) const TASK: &str = "the group offsets";
 const INTERVAL: Duration = Duration::from_secs(5);
-const CONCURRENT_GROUPS: usize = 32;
+const CONCURRENT_GROUPS: usize = 128;
+/// The limit on the memory for one broker's share of the source's groups: about 200,000.
+const LISTED_BYTES_MAX: usize = 20 << 20;
+const LISTED_OVERHEAD_BYTES: usize = 64;
+const OBSTACLES_MAX: usize = 100;
 const PARTITIONS_PER_REQUEST: usize = 2_000;
 
 /// The high watermark of each verified mirror, with the leader epoch of the record before it.
@@ -31,7 +36,7 @@ pub(super) async fn run(context: Rc<LinkContext>) {
     let shard = &context.shard;
     loop {
         shard.world.sleep(INTERVAL / 5).await;
-        note(shard, &context.name, TASK, sync(&context, false).await.map(|()| Vec::new()));
+        note(shard, &context.name, TASK, sync(&context, Pass::Periodic).await);
         if shard
             .view
             .image()
@@ -44,22 +49,34 @@ pub(super) async fn run(context: Rc<LinkContext>) {
     }
 }
 
-fn failed(group: &str, code: ErrorCode) -> LinkError {
-    LinkError::invalid(format!(
-        "cannot store the offsets of group {group:?}: {} [{}]",
-        code.about(),
-        code.name()
-    ))
+/// Why the source's groups are read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pass {
+    Periodic,
+    /// Before a promotion, which must not leave out an offset.
+    Final,
+    /// Only to find those that cannot be read.
+    DryRun,
 }
 
-/// Copies as much as possible, and returns the first error. With `is_final`, an offset of a mirror
-/// that is being promoted must not be left out.
-pub(super) async fn sync(context: &LinkContext, is_final: bool) -> Result<(), LinkError> {
-    let LinkContext { shard, name, link, source } = context;
-    if link.groups.is_empty()
-        || shard.view.image().links().mirrors_of(name).all(|it| it.1.state.is_promoted())
-    {
-        return Ok(());
+#[derive(Debug, thiserror::Error)]
+enum GroupError {
+    #[error("its offsets cannot be read: {0}")]
+    Source(#[from] client::ClientError),
+    #[error("its offsets cannot be stored: {} [{}]", .0.about(), .0.name())]
+    Local(ErrorCode),
+    /// No retry helps, and any client can cause it, so it does not hold up a promotion.
+    #[error("{0}")]
+    Unsupported(&'static str),
+}
+
+/// Copies as much as possible, and returns the groups that have failed.
+pub(super) async fn sync(context: &LinkContext, pass: Pass) -> Result<Vec<Obstacle>, LinkError> {
+    let LinkContext { shard, name, link, .. } = context;
+    let has_mirrors =
+        shard.view.image().links().mirrors_of(name).any(|it| !it.1.state.is_promoted());
+    if link.groups.is_empty() || !has_mirrors && pass != Pass::DryRun {
+        return Ok(Vec::new());
     }
     let lock = Rc::clone(
         shard
@@ -71,52 +88,68 @@ pub(super) async fn sync(context: &LinkContext, is_final: bool) -> Result<(), Li
             .or_insert_with(|| Rc::new(Semaphore::new(1))),
     );
     let _turn = lock.acquire(1).await;
-    let (brokers, mut result, mut owned) =
-        (source.metadata(Some(&[])).await?.brokers, Ok(()), Vec::new());
-    let list = async |address: &String| {
+    let (mut owned, mut obstacles) = (Vec::new(), Vec::new());
+    let mut result = list(context, pass, &mut owned).await;
+    let ends = &if owned.is_empty() { Ends::new() } else { verified_ends(context).await };
+    let mut copies = stream::iter(&owned)
+        .map(async |(id, it)| (id, copy(context, it, id, ends, pass).await))
+        .buffer_unordered(CONCURRENT_GROUPS);
+    while let Some((id, copied)) = copies.next().await {
+        let Err(error) = copied else { continue };
+        if pass == Pass::Final && !matches!(error, GroupError::Unsupported(_)) {
+            result = Err(LinkError::invalid(format!(
+                "cannot copy group {id:?}, which --groups can leave out: {error}"
+            )));
+        } else if obstacles.len() < OBSTACLES_MAX {
+            obstacles.push(obstacle(&format!("group {id:?}"), &error));
+        }
+    }
+    result.map(|()| obstacles)
+}
+
+/// Adds this broker's groups to `owned`, with their group coordinators on the source. After an
+/// error, it has as many as could be found.
+async fn list(
+    context: &LinkContext,
+    pass: Pass,
+    owned: &mut Vec<(String, SourceConnection)>,
+) -> Result<(), LinkError> {
+    let LinkContext { shard, link, source, .. } = context;
+    let (brokers, mut result, mut bytes) = (source.metadata(Some(&[])).await?.brokers, Ok(()), 0);
+    let list_one = async |address: &String| {
         let connection = source.shared(address).await?;
         Ok::<_, LinkError>((
             context.select(connection.groups().await?, &link.groups, "").await?,
             connection,
         ))
     };
-    let mut lists = stream::iter(brokers.values()).map(list).buffer_unordered(4);
+    let mut lists = stream::iter(brokers.values()).map(list_one).buffer_unordered(4);
     while let Some(listed) = lists.next().await {
         let Ok((ids, connection)) = listed else {
             result = result.and(listed.map(drop));
             continue;
         };
         for id in ids {
-            if groups::partition_of(shard, &id).is_none() {
-                groups::create_topic(shard).await.map_err(|code| failed(&id, code))?;
-            }
-            match groups::partition_of(shard, &id)
-                .and_then(|it| shard.view.image().partition(it.topic, it.index)?.leader)
-            {
-                Some(leader) if leader != shard.node.broker_id => {}
-                Some(_)
-                    if owned.len()
-                        < shard.config.limits.groups_max.saturating_mul(shard.count()) =>
-                {
-                    owned.push((id, connection.clone()));
-                }
-                Some(_) => {
-                    result = result.and_then(|()| Err(failed(&id, ErrorCode::GroupMaxSizeReached)));
-                }
-                None => {
-                    result =
-                        result.and_then(|()| Err(failed(&id, ErrorCode::CoordinatorNotAvailable)));
-                }
-            }
             shard.world.yield_if_needed().await;
+            if pass != Pass::DryRun {
+                if groups::partition_of(shard, &id).is_none() {
+                    groups::create_topic(shard).await.map_err(|code| {
+                        LinkError::invalid(format!("cannot create the offsets topic: {code}"))
+                    })?;
+                }
+                // Without a group coordinator, every broker tries the group and reports the error.
+                let leader = groups::partition_of(shard, &id)
+                    .and_then(|it| shard.view.image().partition(it.topic, it.index)?.leader);
+                if leader.is_some_and(|it| it != shard.node.broker_id) {
+                    continue;
+                }
+            }
+            bytes += id.len() + LISTED_OVERHEAD_BYTES;
+            if bytes > LISTED_BYTES_MAX {
+                return Err(LinkError::invalid("the source has too many groups; use --groups"));
+            }
+            owned.push((id, connection.clone()));
         }
-    }
-    let ends = if owned.is_empty() { Ends::new() } else { verified_ends(context).await };
-    let mut copies = stream::iter(&owned)
-        .map(|(id, it)| copy(context, it, id, &ends, is_final))
-        .buffer_unordered(CONCURRENT_GROUPS);
-    while let Some(copied) = copies.next().await {
-        result = result.and(copied);
     }
     result
 }
@@ -126,14 +159,17 @@ async fn copy(
     connection: &SourceConnection,
     group: &str,
     ends: &Ends,
-    is_final: bool,
-) -> Result<(), LinkError> {
-    let committed = connection.group_offsets(group).await?;
-    let (image, mut topics, mut count) = (context.shard.view.image(), Vec::new(), 0);
+    pass: Pass,
+) -> Result<(), GroupError> {
+    let (shard, committed) =
+        (&context.shard, connection.group_offsets(group, pass == Pass::Final).await?);
+    let (image, mut topics, mut count, mut result) = (shard.view.image(), Vec::new(), 0, Ok(()));
     let commit = async |topics| {
-        groups::mirrored::commit(&context.shard, group, topics)
-            .await
-            .map_err(|code| failed(group, code))
+        groups::mirrored::commit(shard, group, topics).await.map_err(|code| match code {
+            ErrorCode::InvalidGroupId => GroupError::Unsupported("its id is not valid here"),
+            ErrorCode::GroupIdNotFound => GroupError::Unsupported("it is a share group here"),
+            code => GroupError::Local(code),
+        })
     };
     for (topic, offsets) in committed {
         let known = image.topic_by_name(&topic);
@@ -142,10 +178,23 @@ async fn copy(
         }) else {
             continue;
         };
+        if pass == Pass::Final && mirror.state != MirrorState::Promoting {
+            continue;
+        }
+        let offsets =
+            offsets.map_err(|code| client::ClientError::Rejected { code, message: None })?;
         for offsets in offsets.chunks(PARTITIONS_PER_REQUEST) {
             let mut partitions = Vec::new();
-            for (index, offset, epoch, metadata) in offsets.iter().filter(|it| it.1 >= 0).cloned() {
+            for (index, offset, epoch, mut metadata) in
+                offsets.iter().filter(|it| it.1 >= 0).cloned()
+            {
                 let Some(id) = scatter::find_in(known, index) else { continue };
+                if metadata.len() > shard.groups.settings.metadata_bytes_max {
+                    metadata = String::new();
+                    result = Err(GroupError::Unsupported(
+                        "metadata above offset.metadata.max.bytes is left out of its offsets",
+                    ));
+                }
                 match ends.get(&id).copied() {
                     Some((end, last))
                         if offset >= end && !mutation::on(Bug::MirrorOffsetNotCapped) =>
@@ -153,8 +202,8 @@ async fn copy(
                         partitions.push((index, end, last, metadata));
                     }
                     Some((_, last)) => partitions.push((index, offset, epoch.min(last), metadata)),
-                    None if is_final && mirror.state == MirrorState::Promoting => {
-                        return Err(failed(group, ErrorCode::OffsetNotAvailable));
+                    None if pass == Pass::Final => {
+                        return Err(GroupError::Local(ErrorCode::OffsetNotAvailable));
                     }
                     None => {}
                 }
@@ -167,7 +216,10 @@ async fn copy(
             }
         }
     }
-    if topics.is_empty() { Ok(()) } else { commit(topics).await }
+    if !topics.is_empty() {
+        commit(topics).await?;
+    }
+    result
 }
 
 async fn verified_ends(context: &LinkContext) -> Ends {

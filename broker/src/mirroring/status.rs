@@ -65,6 +65,12 @@ fn describe(shard: &Shard, image: &Image, partition: &Partition) -> Option<Parti
             (_, Some((error, _))) => (PartitionState::Failing, Some(error.to_string())),
             _ if !partition.is_verified_mirror(shard) => (PartitionState::Starting, None),
             _ if !partition.has_min_isr() => waiting("this cluster has too few in-sync replicas"),
+            _ if topic.state == MirrorState::Promoting
+                && progress.source_end > Some(end)
+                && link.bytes_per_second > 0 =>
+            {
+                waiting("it is behind the source, and the link is throttled")
+            }
             _ if topic.state != MirrorState::Promoting || progress.source_end > Some(end) => {
                 (PartitionState::Mirroring, None)
             }
@@ -88,17 +94,21 @@ fn describe(shard: &Shard, image: &Image, partition: &Partition) -> Option<Parti
         } else {
             PartitionState::Starting
         };
-        (
-            state,
-            stored.stop.map(|it| format!("it was stopped when it was promoted: {}", explain(it).1)),
-        )
+        let is_unread = topic.state == MirrorState::Promoted { is_forced: true }
+            && progress.contact_ms < topic.since_ms;
+        let stopped =
+            stored.stop.map(|it| format!("it was stopped when it was promoted: {}", explain(it).1));
+        let unread = || "the source was not read since the promotion, so more may be lost".into();
+        (state, stopped.or_else(|| is_unread.then(unread)))
     };
     let shared_end = match stored.stop {
-        Some(Stop::Diverged(shared)) => shared,
+        Some(Stop::Diverged(it)) => it.map(|it| it.offset),
         Some(Stop::Replaced) => None,
         _ => Some(end),
     };
-    let kept = shared_end.filter(|_| status.state == PartitionState::Diverged);
+    status.diverged_from = shared_end.filter(|_| status.state == PartitionState::Diverged);
+    let kept = shared_end
+        .filter(|_| matches!(stored.stop, Some(Stop::Diverged(Some(it))) if it.can_truncate));
     let ago = |at_ms: i64| shard.world.wall_ms().saturating_sub(at_ms).max(0);
     Some(PartitionStatus {
         end_offset: end,
@@ -206,7 +216,12 @@ pub(crate) async fn collect(shard: &Rc<Shard>, page: &mut Page) {
         let count = |is_counted: fn(PartitionState) -> bool| {
             mirrored.iter().filter(|it| is_counted(it.state)).count() as f64
         };
-        let lag_ms = mirrored.iter().filter_map(|it| it.lag.lag_ms).max().unwrap_or(0);
+        let lag_ms = mirrored
+            .iter()
+            .filter(|it| it.state != PartitionState::Replaced)
+            .filter_map(|it| it.lag.lag_ms)
+            .max()
+            .unwrap_or(0);
         for (name, help, value) in [
             (
                 "corelog_link_partitions",
@@ -240,7 +255,7 @@ pub(crate) async fn collect(shard: &Rc<Shard>, page: &mut Page) {
             ),
             (
                 "corelog_link_obstacles",
-                "Topics, ACLs and lists of group offsets that this broker cannot copy.",
+                "Topics, ACLs and groups that this broker cannot copy.",
                 link.obstacles.len() as f64,
             ),
         ] {

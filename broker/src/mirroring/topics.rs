@@ -1,23 +1,19 @@
 //! Copies a source's topics, partitions, configs and ACLs, and watches it after a promotion.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
 use client::{ClientError, SourceConnection, SourceMetadata, SourcePartition, TopicView};
-use inspect::links::{Obstacle, SyncReport};
-use metadata::acl::{Acl, Operation, Pattern, Permission, ResourceType};
+use inspect::links::SyncReport;
 use metadata::config::{canonical, check_topic_configs, topic_key};
 use metadata::image::ConfigMap;
-use metadata::links::{
-    COPIED_CONFIGS, Link, LinkCommand, MirrorEvent, Progress, RETENTION_CONFIGS, SourceTopic,
-};
+use metadata::links::{COPIED_CONFIGS, Link, LinkCommand, RETENTION_CONFIGS, SourceTopic};
 use metadata::record::BrokerState;
 use metadata::{Image, topic_name};
-use protocol::{ErrorCode, LeaderEpoch, TopicPartition};
+use protocol::{ErrorCode, LeaderEpoch};
 
-use super::events::EVENTS_PER_COMMAND;
-use super::{LinkContext, LinkError, fetcher, note, obstacle, send};
+use super::{LinkContext, LinkError, acls, note, obstacle, send, watch};
 
 pub(super) const TASK: &str = "the list of topics";
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -26,10 +22,9 @@ const INTERVAL_PER_TOPIC: Duration = Duration::from_millis(25);
 const INTERVAL_MAX: Duration = Duration::from_secs(30);
 const TOPICS_PER_REQUEST: usize = 200;
 const PARTITIONS_PER_COMMAND: u32 = 2_000;
-const ACLS_PER_COMMAND: usize = 40;
-const OBSTACLES_MAX: usize = 1_000;
-/// For how long after a promotion the source is checked for new records.
-pub(super) const WATCH_MS: i64 = 24 * 3_600_000;
+pub(super) const OBSTACLES_MAX: usize = 1_000;
+/// Before Kafka 3.6, this config limits timestamps in both directions (KIP-937).
+const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
 
 /// How [`sync`] treats the source's topics.
 #[derive(Clone, Copy, Default)]
@@ -51,8 +46,22 @@ pub(super) async fn run(context: Rc<LinkContext>) {
             .is_some_and(|it| it.broker == shard.node.broker_id)
         {
             result = sync(&context, SyncOptions::default()).await.map(|it| it.obstacles);
-            // The source of a promoted topic is expected to go away.
-            let _unreachable = watch(&context).await;
+            let watched = watch::check(&context).await;
+            if shard
+                .view
+                .image()
+                .links()
+                .all()
+                .get(&context.name)
+                .is_some_and(|it| it.state.is_promoted())
+            {
+                // Its source is expected to go away. The topics that were left out stay known.
+                result = Ok(watched.unwrap_or_else(|_unreachable| {
+                    let all = shard.replication.links.obstacles.borrow();
+                    let known = all.get(&(context.name.clone(), TASK)).into_iter().flatten();
+                    known.filter(|it| it.subject != TASK).cloned().collect()
+                }));
+            }
         }
         note(shard, &context.name, TASK, result);
         drop(image);
@@ -81,6 +90,13 @@ fn describe(
     let mut configs = configs.map_err(|code| {
         format!("Its configs cannot be read, which needs DescribeConfigs: {}.", code.name())
     })?;
+    if let Some(difference) = configs.remove(TIMESTAMP_DIFFERENCE) {
+        for key in ["message.timestamp.before.max.ms", "message.timestamp.after.max.ms"] {
+            if configs.get(key).is_none_or(|it| it.parse() == Ok(i64::MAX)) {
+                configs.insert(key.to_owned(), difference.clone());
+            }
+        }
+    }
     // Older releases of Kafka allow smaller segments, for example.
     configs.retain(|key, value| {
         if key.starts_with("retention.") && value.parse::<i64>().is_ok_and(i64::is_negative) {
@@ -122,6 +138,25 @@ fn is_current(image: &Image, link: &str, source: &SourceTopic) -> bool {
     })
 }
 
+/// The names of the source's topics that the link's expressions select.
+pub(super) async fn selected(
+    context: &LinkContext,
+    found: &SourceMetadata,
+) -> Result<Vec<String>, LinkError> {
+    let is_internal = |name: &str| topic_name::is_internal(name) || name == "__remote_log_metadata";
+    let external = found
+        .topics
+        .iter()
+        .filter(|(name, it)| !is_internal(name) && !it.as_ref().is_ok_and(|it| it.is_internal));
+    context
+        .select(
+            external.map(|it| it.0.to_string()).collect(),
+            &context.link.topics,
+            &context.link.exclude,
+        )
+        .await
+}
+
 /// Makes this cluster's mirrors and ACLs agree with the source.
 pub(super) async fn sync(
     context: &LinkContext,
@@ -138,20 +173,10 @@ pub(super) async fn sync(
     let found = source.metadata(None).await?;
     let connection = any_broker(context, &found).await?;
     // First, because a topic without ACLs may be open to everyone.
-    if link.copies_acls {
-        match sync_acls(context, &connection, is_dry_run).await {
-            Err(error) if is_dry_run => report.obstacles.push(obstacle("the ACLs", &error)),
-            result => report.obstacles = result?,
-        }
-    }
-    let is_internal = |name: &str| topic_name::is_internal(name) || name == "__remote_log_metadata";
-    let external = found
-        .topics
-        .iter()
-        .filter(|(name, it)| !is_internal(name) && !it.as_ref().is_ok_and(|it| it.is_internal));
-    let selected = context
-        .select(external.map(|it| it.0.to_string()).collect(), &link.topics, &link.exclude)
-        .await?;
+    let lacks_acls = link.copies_acls
+        && !acls::sync(context, &connection, is_dry_run, &mut report.obstacles).await;
+    let (selected, keys) =
+        (selected(context, &found).await?, [&COPIED_CONFIGS[..], &[TIMESTAMP_DIFFERENCE]].concat());
     let (image, mut names) =
         (shard.view.image(), BTreeSet::from_iter(selected.iter().map(String::as_str)));
     // A mirror stays one if the expressions change.
@@ -165,14 +190,16 @@ pub(super) async fn sync(
     }
     for names in Vec::from_iter(names).chunks(TOPICS_PER_REQUEST) {
         let (mut changed, mut obstacles) = (Vec::new(), Vec::new());
-        for (topic, configs) in names.iter().zip(connection.configs(names, &COPIED_CONFIGS).await?)
-        {
+        for (topic, configs) in names.iter().zip(connection.configs(names, &keys).await?) {
             let view = found.topics[*topic].as_ref().map_err(ToString::to_string);
             match topic_name::check(topic)
                 .map_err(|it| it.to_string())
                 .and(view)
                 .and_then(|it| describe(it, configs))
             {
+                Ok(_) if lacks_acls && image.topic_id(topic).is_none() => {
+                    obstacles.push(obstacle(topic, &"Its ACLs must be copied first."));
+                }
                 Ok(described) => {
                     changed.extend(Some(described).filter(|it| !is_current(&image, name, it)));
                 }
@@ -247,7 +274,7 @@ async fn check_reads(context: &LinkContext, found: &SourceMetadata, report: &mut
             Ok(results) => {
                 let denied = led
                     .iter()
-                    .zip(results)
+                    .zip(results.unwrap_or_default())
                     .filter(|it| matches!(it.1, Err(ErrorCode::TopicAuthorizationFailed)));
                 denied
                     .map(|it| obstacle(it.0.topic.name(), &"The link's user lacks Read on it."))
@@ -260,116 +287,4 @@ async fn check_reads(context: &LinkContext, found: &SourceMetadata, report: &mut
     let denied = BTreeSet::from_iter(obstacles.iter().map(|it| &it.subject));
     report.topics.retain(|it| !denied.contains(it));
     report.obstacles.extend(obstacles.into_iter().take(OBSTACLES_MAX - report.obstacles.len()));
-}
-
-async fn sync_acls(
-    context: &LinkContext,
-    connection: &SourceConnection,
-    is_dry_run: bool,
-) -> Result<Vec<Obstacle>, LinkError> {
-    let LinkContext { shard, name, link, .. } = context;
-    let listed = connection.acls().await?;
-    let is_named = |it: &Acl| {
-        it.resource == ResourceType::Topic && it.pattern == Pattern::Literal && it.name != "*"
-    };
-    let named = listed.iter().filter(|it| is_named(it)).map(|it| it.name.clone()).collect();
-    let selected = BTreeSet::from_iter(context.select(named, &link.topics, &link.exclude).await?);
-    let (image, mut wanted) = (shard.view.image(), BTreeSet::new());
-    let is_linked = |topic: &str| match image.topic_id(topic) {
-        Some(id) => image.links().mirror(id).is_some_and(|it| it.link == *name),
-        None => selected.contains(topic) && !topic_name::is_internal(topic),
-    };
-    for acl in listed {
-        // The source must not be able to make itself an administrator of this cluster.
-        let is_wanted = match acl.resource {
-            ResourceType::Topic => !is_named(&acl) || is_linked(&acl.name),
-            ResourceType::Group | ResourceType::TransactionalId => true,
-            _ => acl.entry.operation == Operation::IdempotentWrite,
-        };
-        wanted.extend(is_wanted.then_some(acl));
-        shard.world.yield_if_needed().await;
-    }
-    let added = wanted.iter().map(|it| (!image.acls().contains(it)).then(|| (it.clone(), true)));
-    let removed =
-        image.links().acl_owners().iter().map(|(it, owner)| {
-            (owner == name && !wanted.contains(it)).then(|| (it.clone(), false))
-        });
-    let mut changes =
-        Vec::from_iter(shard.world.collect(removed.chain(added)).await.into_iter().flatten());
-    // No state in between allows more than the states before and after.
-    changes.sort_by_key(|(acl, is_added)| *is_added == (acl.entry.permission == Permission::Allow));
-    let mut obstacles = Vec::new();
-    for changes in changes.chunks(ACLS_PER_COMMAND).filter(|_| !is_dry_run) {
-        obstacles.extend(
-            send(shard, name, LinkCommand::ChangeAcls(link.revision, changes.to_vec())).await?,
-        );
-    }
-    Ok(obstacles)
-}
-
-/// Stores the source's end offsets for recently promoted topics. They show forgotten producers, and
-/// the whole loss of a failover once the source is back.
-async fn watch(context: &LinkContext) -> Result<(), LinkError> {
-    let (image, contact_ms) = (context.shard.view.image(), context.shard.world.wall_ms());
-    let recent = image
-        .links()
-        .mirrors_of(&context.name)
-        .filter(|(_, it)| it.state.is_promoted() && contact_ms - it.since_ms < WATCH_MS);
-    let recent = Vec::from_iter(recent.filter_map(|(id, it)| Some((image.topic(id)?, it))));
-    if recent.is_empty() {
-        return Ok(());
-    }
-    let (found, mut by_leader) =
-        (context.source.metadata(None).await?, BTreeMap::<_, Vec<_>>::new());
-    for (local, mirror) in recent {
-        let Some(Ok(topic)) = found.topics.get(&local.name) else { continue };
-        for ((index, own), it) in
-            local.indexed().zip(&topic.partitions).filter(|_| topic.id() == mirror.source_id)
-        {
-            let Some(address) = it.leader.and_then(|id| found.brokers.get(&id)) else { continue };
-            let partition = SourcePartition {
-                topic: Rc::clone(topic),
-                index: index.get(),
-                leader_epoch: it.leader_epoch,
-            };
-            by_leader.entry(address).or_default().push((
-                TopicPartition { topic: local.id, index },
-                own.leader_epoch,
-                mirror.since_ms,
-                partition,
-            ));
-        }
-    }
-    for (address, led) in by_leader
-        .iter()
-        .flat_map(|(address, all)| all.chunks(EVENTS_PER_COMMAND).map(move |it| (address, it)))
-    {
-        let ends = context
-            .source
-            .shared(address)
-            .await?
-            .offsets(fetcher::LATEST, led.iter().map(|it| &it.3))
-            .await?;
-        let events = Vec::from_iter(led.iter().zip(ends).filter_map(
-            |((id, own_epoch, promoted_ms, source), end)| {
-                let ((epoch, end), stored) = (end.ok()?, image.links().partition(*id)?);
-                // After a failback has begun, the source is a mirror, and its records come from
-                // here.
-                let is_copy = epoch < source.leader_epoch
-                    && !(0..stored.promotion.as_ref()?.epoch.get()).contains(&epoch);
-                let is_new = Some(end) > stored.progress.source_end
-                    || stored.progress.contact_ms < *promoted_ms;
-                let progress = Progress {
-                    source_end: stored.progress.source_end.max(Some(end.max(0))),
-                    contact_ms,
-                    ..stored.progress
-                };
-                (is_new && !is_copy).then_some((*id, *own_epoch, MirrorEvent::Progress(progress)))
-            },
-        ));
-        if !events.is_empty() {
-            send(&context.shard, &context.name, LinkCommand::Report(events)).await?;
-        }
-    }
-    Ok(())
 }

@@ -342,7 +342,10 @@ async fn resync(admin: &Admin, args: &ResyncArgs, out: &mut dyn Write) -> Result
                 it.state,
                 text::offsets(from, it.end_offset)
             ));
-            discarded.push(json!({ "topic": topic.name, "partition": it.partition, "from_offset": from, "end_offset": it.end_offset }));
+            lines.extend(it.diverged_from.filter(|it| *it > from).map(|first| {
+                format!("  of these, the source lacks {}", text::offsets(first, it.end_offset))
+            }));
+            discarded.push(json!({ "topic": topic.name, "partition": it.partition, "from_offset": from, "diverged_from": it.diverged_from, "end_offset": it.end_offset }));
         }
         topics.push(topic.name.clone());
     }
@@ -359,7 +362,7 @@ async fn resync(admin: &Admin, args: &ResyncArgs, out: &mut dyn Write) -> Result
         }
         print_line(
             &mut text_output(common.json, out),
-            &format!("copying {} again", counted(topics.len(), "topic")),
+            &format!("resynced {}", counted(topics.len(), "topic")),
         )?;
     }
     match common.json {

@@ -14,12 +14,24 @@ use super::inspect::send;
 use crate::{ClientError, ErrorCode};
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
-const SYNC_TIMEOUT: Duration = Duration::from_secs(25);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long the report of a promotion waits for partitions that have no leader.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(20);
-/// An older response says nothing about the source's current end.
-const CONTACT_MS_MAX: i64 = 3_000;
+/// How long a promotion waits for a passing error before it refuses to begin.
+const PRECHECK_TIMEOUT: Duration = Duration::from_secs(10);
+/// With more lag, moved producers might time out before the copy is complete.
+const LAG_MS_MAX: i64 = 30_000;
+/// After this time, the topics and groups are copied again before a promotion.
+const SYNC_AGE_MAX: Duration = Duration::from_secs(30);
+
+/// A period in which the source's end offsets were not seen to change.
+struct QuietPeriod {
+    ends: Vec<i64>,
+    since: Nanos,
+    /// When the topics and groups were copied, after the period had lasted long enough.
+    synced: Option<Nanos>,
+}
 
 /// How to promote mirrors.
 #[derive(Debug, Clone)]
@@ -66,10 +78,36 @@ fn merge(mut link: LinkStatus, others: Vec<LinkStatus>) -> LinkStatus {
         topic.lag = Lag::total(topic.partitions.iter().map(|it| it.lag));
     }
     link.topics = topics.into_values().collect();
-    link.lag = Lag::total(link.topics.iter().filter(|it| it.phase != "promoted").map(|it| it.lag));
+    link.lag = Lag::total(
+        link.topics
+            .iter()
+            .filter(|it| it.phase != "promoted" && it.state != PartitionState::Replaced)
+            .map(|it| it.lag),
+    );
     link.obstacles.sort();
     link.obstacles.dedup();
     link
+}
+
+fn unpromoted(link: &LinkStatus) -> impl Iterator<Item = (&str, &PartitionStatus)> {
+    let topics = link.topics.iter().filter(|it| it.phase != "promoted");
+    topics.flat_map(|topic| topic.partitions.iter().map(|it| (topic.name.as_str(), it)))
+}
+
+/// Returns why clients should not be moved to the mirrors yet.
+fn check_ready(link: &LinkStatus) -> Result<(), String> {
+    unpromoted(link).try_for_each(|(topic, it)| {
+        let problem = match (it.state, &it.reason) {
+            (PartitionState::Mirroring, _) => match it.lag.lag_ms {
+                Some(..=LAG_MS_MAX) => return Ok(()),
+                Some(ms) => format!("is {} s behind the source", ms / 1_000),
+                None => "has not completed its first copy".to_owned(),
+            },
+            (state, Some(reason)) => format!("is {state}: {reason}"),
+            (state, None) => format!("is {state}"),
+        };
+        Err(format!("{topic}:{} {problem}", it.partition))
+    })
 }
 
 /// Returns the source's end offsets if the mirrors are complete, and otherwise why they are not.
@@ -81,9 +119,6 @@ fn complete_ends(link: &LinkStatus) -> Result<Vec<i64>, String> {
                 _ if topic.phase != "promoting" => "its promotion was cancelled".to_owned(),
                 (Some(reason), _) => reason.clone(),
                 _ if it.state != PartitionState::Mirroring => format!("it is {}", it.state),
-                _ if it.contact_ms_ago.is_none_or(|it| it > CONTACT_MS_MAX) => {
-                    "the source does not respond".to_owned()
-                }
                 (None, Some(0)) => {
                     ends.push(it.end_offset);
                     continue;
@@ -149,8 +184,9 @@ impl Admin {
     /// promotion is waiting for. It can be repeated after any failure.
     ///
     /// # Errors
-    /// `REQUEST_TIMED_OUT` if the mirrors were not complete in time. They then keep copying, and
-    /// their producers keep waiting, until [`LinkAction::CancelPromotion`].
+    /// `INVALID_REQUEST`, with nothing changed, if a mirror is stopped, far behind or cannot be
+    /// copied. `REQUEST_TIMED_OUT` if the mirrors were not complete in time. They then keep
+    /// copying, and their producers keep waiting, until [`LinkAction::CancelPromotion`].
     pub async fn promote(
         &self,
         name: &str,
@@ -158,25 +194,31 @@ impl Admin {
         mut on_wait: impl FnMut(&str),
     ) -> Result<LinkStatus, ClientError> {
         let (world, topics) = (self.cluster.world(), &options.topics);
-        if options.force {
-            // Without it, the report has older figures.
-            let _optional =
-                self.on_all_brokers(name, LinkAction::StoreProgress, STATUS_TIMEOUT).await;
+        let before = if options.force {
+            // Without these, the report has older figures and fewer obstacles.
+            let stored = self.on_all_brokers(name, LinkAction::StoreProgress, STATUS_TIMEOUT);
+            let (_optional, before) =
+                futures_lite::future::zip(stored, self.link(name, topics)).await;
             self.alter_link(name, LinkAction::FinishPromotion(topics.clone(), None)).await?;
+            before.unwrap_or_default()
         } else {
+            self.precheck(name, options).await?;
             self.alter_link(name, LinkAction::BeginPromotion(topics.clone())).await?;
-            let (began, mut seen) = (world.now(), None);
-            while let Err(reason) = self.try_promotion(name, options, &mut seen).await {
-                if world.now().since(began) >= options.timeout {
-                    return Err(ClientError::Rejected {
-                        code: ErrorCode::RequestTimedOut,
-                        message: Some(reason),
-                    });
+            let (began, mut quiet) = (world.now(), None);
+            loop {
+                match self.try_promotion(name, options, &mut quiet).await {
+                    Ok(before) => break before,
+                    Err(reason) if world.now().since(began) < options.timeout => on_wait(&reason),
+                    Err(reason) => {
+                        return Err(ClientError::Rejected {
+                            code: ErrorCode::RequestTimedOut,
+                            message: Some(reason),
+                        });
+                    }
                 }
-                on_wait(&reason);
                 world.sleep(POLL_INTERVAL).await;
             }
-        }
+        };
         let deadline = world.now() + REPORT_TIMEOUT;
         loop {
             let link = self.link(name, topics).await;
@@ -184,49 +226,93 @@ impl Admin {
                 .as_ref()
                 .is_ok_and(|it| it.topics.iter().all(|it| it.state == PartitionState::Promoted));
             if is_final || world.now() > deadline {
-                return link;
+                return Ok(LinkStatus { obstacles: before.obstacles, ..link? });
             }
             world.sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// `seen` holds the source's end offsets and since when it has had them.
+    /// Once clients have moved, they fail if the promotion does not finish soon.
+    async fn precheck(&self, name: &str, options: &PromotionOptions) -> Result<(), ClientError> {
+        let world = self.cluster.world();
+        let deadline = world.now() + PRECHECK_TIMEOUT.min(options.timeout);
+        loop {
+            let link = self.link(name, &options.topics).await?;
+            if link.topics.iter().all(|it| it.phase != "mirroring") {
+                return Ok(());
+            }
+            let checked = async {
+                check_ready(&link)?;
+                self.sync_topics(name, &options.topics).await
+            };
+            let Err(reason) = checked.await else { return Ok(()) };
+            if world.now() >= deadline {
+                let message = Some(format!("the promotion has not begun: {reason}"));
+                return Err(ClientError::Rejected { code: ErrorCode::InvalidRequest, message });
+            }
+            world.sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn sync_topics(&self, name: &str, topics: &[String]) -> Result<(), String> {
+        let report =
+            self.alter_link(name, LinkAction::SyncTopics).await.map_err(|it| it.to_string())?;
+        for it in report.obstacles {
+            // Promoted topics keep the ACLs that they have, so these must be complete.
+            let remedy = match it.subject.contains(' ') {
+                true => "or stop copying ACLs",
+                false if topics.is_empty() || topics.contains(&it.subject) => {
+                    "exclude it, or promote topics by name"
+                }
+                false => continue,
+            };
+            return Err(format!(
+                "{} cannot be copied; resolve that, {remedy}: {}",
+                it.subject, it.reason
+            ));
+        }
+        Ok(())
+    }
+
+    /// Takes the next step. Returns the state just before the promotion, or what it waits for.
     async fn try_promotion(
         &self,
         name: &str,
         options: &PromotionOptions,
-        seen: &mut Option<(Vec<i64>, Nanos)>,
-    ) -> Result<(), String> {
+        quiet: &mut Option<QuietPeriod>,
+    ) -> Result<LinkStatus, String> {
         let (world, text) = (self.cluster.world(), |error: ClientError| error.to_string());
-        let read_ends =
-            async || complete_ends(&self.link(name, &options.topics).await.map_err(text)?);
-        let waiting =
-            || Err(format!("the source must receive no records for {:?}", options.quiet_period));
-        let ends = read_ends().await?;
-        seen.take_if(|it| it.0 != ends);
-        let since = seen.get_or_insert_with(|| (ends.clone(), world.now())).1;
-        if !ends.is_empty() && world.now().since(since) < options.quiet_period {
-            return waiting();
-        }
-        let obstacles =
-            self.alter_link(name, LinkAction::SyncTopics).await.map_err(text)?.obstacles;
-        if let Some(it) = obstacles
-            .iter()
-            .find(|it| options.topics.is_empty() || options.topics.contains(&it.subject))
-        {
+        let (requested, link) =
+            (world.now(), self.link(name, &options.topics).await.map_err(text)?);
+        let ends = complete_ends(&link)?;
+        quiet.take_if(|it| it.ends != ends);
+        let quiet =
+            quiet.get_or_insert_with(|| QuietPeriod { ends, since: world.now(), synced: None });
+        if !quiet.ends.is_empty() && world.now().since(quiet.since) < options.quiet_period {
             return Err(format!(
-                "{} cannot be copied; resolve that, exclude it, or promote topics by name: {}",
-                it.subject, it.reason
+                "the source must receive no records for {:?}",
+                options.quiet_period
             ));
         }
-        for action in [LinkAction::SyncGroups, LinkAction::StoreProgress] {
-            self.on_all_brokers(name, action, SYNC_TIMEOUT).await.map_err(text)?;
+        let unconfirmed = "the source must confirm its end offsets";
+        let Some(synced) = quiet.synced.filter(|it| requested.since(*it) < SYNC_AGE_MAX) else {
+            self.sync_topics(name, &options.topics).await?;
+            for action in [LinkAction::SyncGroups, LinkAction::StoreProgress] {
+                self.on_all_brokers(name, action, SYNC_TIMEOUT).await.map_err(text)?;
+            }
+            quiet.synced = Some(world.now());
+            return Err(unconfirmed.to_owned());
+        };
+        // Only a fetch that was sent after the quiet period shows that the source was quiet.
+        let age_ms = requested.since(synced).as_millis() as i64;
+        if let Some((topic, it)) =
+            unpromoted(&link).find(|(_, it)| it.contact_ms_ago.is_none_or(|it| it >= age_ms))
+        {
+            return Err(format!("{topic}:{}: {unconfirmed}", it.partition));
         }
-        if read_ends().await? != ends {
-            return waiting();
-        }
-        let finish = LinkAction::FinishPromotion(options.topics.clone(), Some(ends.len() as u32));
-        self.alter_link(name, finish).await.map(drop).map_err(text)
+        let finish =
+            LinkAction::FinishPromotion(options.topics.clone(), Some(quiet.ends.len() as u32));
+        self.alter_link(name, finish).await.map(|_| link).map_err(text)
     }
 
     async fn on_all_brokers(

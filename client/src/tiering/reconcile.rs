@@ -84,6 +84,8 @@ pub async fn reconcile(
     let is_discarded = described.generation() < known.generation();
     let start = match is_discarded || mutation::on(Bug::CheckpointStartIgnored) {
         true => known.start(),
+        // A mirror that was copied again may start lower.
+        false if described.generation() > known.generation() => described.start(),
         false => known.start().max(described.start()),
     };
     let is_live = |name: &SegmentName| name.generation == generation && name.end > start;

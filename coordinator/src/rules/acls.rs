@@ -24,8 +24,8 @@ impl Draft<'_> {
 
     pub(super) fn create_acl(&mut self, acl: &Acl) -> Result<(), CommandError> {
         check(acl)?;
-        if self.image.links().acl_owners().contains_key(acl) {
-            self.add_link_record(metadata::links::LinkRecord::AclOwner(acl.clone(), None));
+        if !self.image.links().owners_of(acl).is_empty() {
+            self.add_link_record(metadata::links::LinkRecord::AclOwners(acl.clone(), Vec::new()));
         }
         if self.image.acls().contains(acl) {
             return Ok(());

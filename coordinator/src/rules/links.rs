@@ -2,12 +2,13 @@
 
 use std::rc::Rc;
 
-use metadata::acl::{Acl, Permission};
+use metadata::acl::Acl;
+use metadata::config::TopicConfig;
 use metadata::control::{AlterConfigs, OperationKind};
 use metadata::image::ConfigMap;
 use metadata::links::{
     COPIED_CONFIGS, Link, LinkCommand, LinkRecord, Mirror, MirrorPartition, MirrorState, Progress,
-    SOURCE_EPOCH_MAX, SourceTopic, Truncation,
+    SourceTopic, Truncation, source_epoch_max,
 };
 use metadata::{Record, Resource, Topic, topic_name};
 use protocol::{ErrorCode, LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
@@ -53,7 +54,7 @@ impl Draft<'_> {
             }
             LinkCommand::ChangeAcls(revision, changes) => {
                 if !self.link(name, Some(revision))?.state.is_promoted() {
-                    return self.change_copied_acls(name, changes);
+                    return Ok(self.change_copied_acls(name, changes));
                 }
             }
             LinkCommand::SetState { topics, state, partitions } => {
@@ -153,7 +154,7 @@ impl Draft<'_> {
     ) -> Result<(), CommandError> {
         if topic_name::is_internal(&source.name)
             || source.partitions == 0
-            || source.leader_epoch.get() > SOURCE_EPOCH_MAX
+            || source.leader_epoch.get() > source_epoch_max(self.now_ms)
         {
             return Err(invalid(
                 "It is internal, has no partitions, or has too high a leader epoch.",
@@ -192,6 +193,9 @@ impl Draft<'_> {
         mirror.source_id = source.id;
         let before = local.as_ref().map(|it| it.configs.clone()).unwrap_or_default();
         let mut configs = before.clone();
+        if let Some(topic) = local.as_ref().filter(|_| known.is_none()) {
+            configs.extend(self.keep_own_retention(topic, source, &mut mirror)?);
+        }
         configs
             .extend(source.configs.clone().into_iter().filter(|it| !mirror.is_overridden(&it.0)));
         if known.is_none() {
@@ -204,9 +208,15 @@ impl Draft<'_> {
                     .filter(|it| !is_compacted || !it.0.starts_with("remote.")),
             );
         }
-        let mut configs = self.check_config_map(configs)?;
-        let first = self.partition_count_of(id);
-        let missing = (source.partitions as usize).saturating_sub(first);
+        let checked = self
+            .check_config_map(configs)
+            .and_then(|it| self.check_tiering(&source.name, &before, &it).map(|()| it));
+        // An existing mirror gets its new partitions whatever the configs are.
+        let (mut configs, result) = match checked {
+            Err(error) if known.is_some() => (before.clone(), Err(error)),
+            checked => (checked?, Ok(())),
+        };
+        let missing = (source.partitions as usize).saturating_sub(self.partition_count_of(id));
         let mut assignments = Vec::new();
         if missing > 0 {
             self.check_cluster_partitions(missing)?;
@@ -231,7 +241,18 @@ impl Draft<'_> {
         if let Some(topic) = local.filter(|_| known.is_none()) {
             self.adopt_partitions(&topic, progress);
         }
-        let epoch = raised(source.leader_epoch)
+        self.create_mirror_partitions(id, assignments, progress);
+        result
+    }
+
+    fn create_mirror_partitions(
+        &mut self,
+        id: TopicId,
+        assignments: Vec<Vec<protocol::BrokerId>>,
+        progress: Progress,
+    ) {
+        let first = self.partition_count_of(id);
+        let epoch = raised(progress.source_epoch)
             .max(self.image.links().purged_epoch.next().unwrap_or_default());
         let state = MirrorPartition {
             truncation: Some(Truncation { epoch, previous: LeaderEpoch::ZERO, end: None }),
@@ -245,7 +266,40 @@ impl Draft<'_> {
             ));
         }
         self.create_partitions_in(epoch, id, first, assignments);
-        Ok(())
+    }
+
+    /// An adoption must not delete records that this cluster was configured to keep. Adds the
+    /// overrides for that to `mirror`, and returns the values that they need.
+    fn keep_own_retention(
+        &self,
+        topic: &Topic,
+        source: &SourceTopic,
+        mirror: &mut Mirror,
+    ) -> Result<ConfigMap, CommandError> {
+        let layers = self.controller.layers(&self.image);
+        let [ours, theirs] =
+            [&topic.configs, &source.configs].map(|it| TopicConfig::resolve(&layers, Some(it)));
+        let limits = [
+            ("retention.ms", ours.retention_ms, theirs.retention_ms),
+            ("retention.bytes", ours.retention_bytes, theirs.retention_bytes),
+        ];
+        let mut longer = ConfigMap::new();
+        for (key, own, other) in limits.into_iter().filter(|_| ours.cleanup.delete) {
+            if own.unwrap_or(u64::MAX) > other.unwrap_or(u64::MAX) {
+                longer.insert(key.to_owned(), own.map_or_else(|| "-1".into(), |it| it.to_string()));
+            }
+        }
+        let earlier = self.image.links().mirror(topic.id).into_iter().flat_map(|it| &it.overrides);
+        let earlier = earlier.filter(|key| topic.configs.contains_key(*key));
+        mirror.overrides.extend(earlier.chain(longer.keys()).cloned());
+        mirror.overrides.sort();
+        mirror.overrides.dedup();
+        if ours.cleanup != theirs.cleanup && !mirror.is_overridden("cleanup.policy") {
+            return Err(invalid(
+                "It has another cleanup.policy here; make them equal, and adopt it again.",
+            ));
+        }
+        Ok(longer)
     }
 
     fn replication_factor_of(&self, link: &Link, source: &SourceTopic) -> usize {
@@ -348,33 +402,26 @@ impl Draft<'_> {
         }
     }
 
-    fn change_copied_acls(
-        &mut self,
-        name: &str,
-        changes: Vec<(Acl, bool)>,
-    ) -> Result<Obstacles, CommandError> {
+    fn change_copied_acls(&mut self, name: &str, changes: Vec<(Acl, bool)>) -> Obstacles {
         let mut obstacles = Vec::new();
         for (acl, is_added) in changes {
-            if is_added && !self.image.acls().contains(&acl) {
-                match self.create_acl(&acl) {
-                    Ok(()) => {
-                        self.add_link_record(LinkRecord::AclOwner(acl, Some(name.to_owned())));
-                    }
-                    Err(error) if acl.entry.permission == Permission::Deny => {
-                        return Err(invalid(format!(
-                            "The ACL {acl} cannot be copied, so none is added that allows anything: {}",
-                            error.message
-                        )));
-                    }
-                    Err(error) => obstacles.push((format!("ACL {acl}"), error.message)),
-                }
-            } else if !is_added
-                && self.image.links().acl_owners().get(&acl).is_some_and(|it| it == name)
-            {
-                self.add_record(Record::AclRemoved(acl.clone()));
-                self.add_link_record(LinkRecord::AclOwner(acl, None));
+            let (before, exists) =
+                (self.image.links().owners_of(&acl), self.image.acls().contains(&acl));
+            if exists && before.is_empty() {
+                continue;
             }
+            let mut owners = Vec::from_iter(before.iter().filter(|it| *it != name).cloned());
+            if is_added {
+                if !exists && let Err(error) = self.create_acl(&acl) {
+                    obstacles.push((format!("ACL {acl}"), error.message));
+                    continue;
+                }
+                owners.push(name.to_owned());
+            } else if exists && owners.is_empty() {
+                self.add_record(Record::AclRemoved(acl.clone()));
+            }
+            self.add_link_record(LinkRecord::AclOwners(acl, owners));
         }
-        Ok(obstacles)
+        obstacles
     }
 }

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use metadata::control::DeleteTopic;
 use metadata::links::{
     EPOCH_MARGIN, Link, LinkRecord, Mirror, MirrorEvent, MirrorPartition, MirrorState, Progress,
-    Promotion, SOURCE_EPOCH_MAX, Stop, Truncation,
+    Promotion, Rewind, SOURCE_EPOCH_MAX, Stop, Truncation,
 };
 use metadata::recovery::awaits_log_ends;
 use metadata::{Record, Topic};
@@ -190,10 +190,12 @@ impl Draft<'_> {
             self.add_link_record(LinkRecord::Mirror(topic.id, mirror));
         }
         if names.is_empty() && link.state != state && !link.state.is_promoted() {
-            self.add_link_record(LinkRecord::Link(
-                name.to_owned(),
-                Some(Box::new(Link { state, ..Link::clone(&link) })),
-            ));
+            let mut link = Box::new(Link { state, ..Link::clone(&link) });
+            // A paused link would not find out what the promotion has lost.
+            if state.is_promoted() && link.is_paused {
+                (link.is_paused, link.revision) = (false, self.image.version().get());
+            }
+            self.add_link_record(LinkRecord::Link(name.to_owned(), Some(link)));
         }
         Ok(())
     }
@@ -219,6 +221,17 @@ impl Draft<'_> {
             self.image.topic_id(name).is_none() && self.image.links().is_excluded(link, name)
         };
         let (mut deleted, existing): (Vec<_>, Vec<_>) = names.iter().cloned().partition(is_deleted);
+        let restorable = self
+            .image
+            .links()
+            .mirrors_of(link)
+            .filter_map(|(id, _)| Some(&*self.image.deleted_topic(id)?.topic.name))
+            .find(|name| deleted.iter().any(|it| it == name));
+        if let Some(name) = restorable {
+            return Err(invalid(format!(
+                "The deleted mirror '{name}' still has its records; restore or purge it."
+            )));
+        }
         let topics =
             if existing.is_empty() { Vec::new() } else { self.read_only_mirrors(link, &existing)? };
         if let Some(topic) =
@@ -249,7 +262,10 @@ impl Draft<'_> {
     fn truncate_stopped(&mut self, id: TopicPartition, epoch: LeaderEpoch) {
         let (mut state, remote) = (self.mirror_partition(id), self.image.remote_log(id).cloned());
         let end = match state.stop.take() {
-            Some(Stop::Diverged(end)) => {
+            Some(Stop::Diverged(divergence)) => {
+                let offset = divergence.map_or(0, |it| it.offset);
+                state.add_rewind(Rewind { offset, at_ms: self.now_ms, epoch });
+                let end = divergence.filter(|it| it.can_truncate).map(|it| it.offset);
                 end.filter(|end| remote.as_ref().is_none_or(|it| it.next() <= *end))
             }
             Some(Stop::Overtaken | Stop::Stale) => None,
@@ -264,7 +280,7 @@ impl Draft<'_> {
         if end.is_none() {
             (state.start, state.is_adopted, state.progress.caught_up_ms) = (0, false, self.now_ms);
             if let Some(remote) = remote {
-                let (generation, start) = (remote.generation().saturating_add(1), remote.start());
+                let (generation, start) = (remote.generation().saturating_add(1), 0);
                 self.add_record(Record::RemoteLogAdvanced { partition: id, generation, start });
             }
         }

@@ -100,7 +100,7 @@ impl Draft<'_> {
             (Some(_), None) => {}
             (Some(Namespace::Tiered), Some(log)) => {
                 let known = self.image.remote_log(partition).cloned().unwrap_or_default();
-                if log.generation() < known.generation() || log.start() < known.start() {
+                if (log.generation(), log.start()) < (known.generation(), known.start()) {
                     return Err(invalid("The recovered log starts before the current one."));
                 }
                 self.add_record(Record::RemoteLogCleared { partition });

@@ -7,6 +7,7 @@ use protocol::{BrokerId, TopicId, TopicPartition};
 
 use super::{ApplyError, Broker, Image, Record, Resource, Topic};
 use crate::directories::DirectoryRecord;
+use crate::links::LinkRecord;
 use crate::record::BrokerState;
 
 /// A conservative summary of changes: it may include items that did not change.
@@ -19,7 +20,7 @@ pub struct Changes {
     pub purged: Vec<Rc<Topic>>,
     /// Partitions that are new, or whose replicas, leader, ISR or pending recovery changed.
     pub partitions: BTreeSet<TopicPartition>,
-    /// Topics whose own configs have changed.
+    /// Topics whose own configs or whose state as a mirror have changed.
     pub configs: BTreeSet<TopicId>,
     /// Whether broker configs, which topics inherit, have changed.
     pub broker_configs: bool,
@@ -37,6 +38,9 @@ impl Changes {
         let restorable = before.deleted_topics().map(|it| &it.topic);
         changes.purged.extend(restorable.filter(|it| !after.keeps_logs_of(it.id)).cloned());
         for topic in after.topics() {
+            if before.links.mirror(topic.id) != after.links.mirror(topic.id) {
+                changes.configs.insert(topic.id);
+            }
             let known = before.topic(topic.id);
             if known.is_some_and(|known| Rc::ptr_eq(known, topic)) {
                 continue;
@@ -86,6 +90,7 @@ impl Changes {
                     Resource::Group(_) | Resource::ClientMetrics(_) => {}
                 }
             }
+            Record::Link(LinkRecord::Mirror(topic, _)) => _ = self.configs.insert(*topic),
             Record::BrokerRegistered(broker) => self.note_broker(image, broker),
             Record::TopicCreated { .. }
             | Record::DiskStateChanged { .. }

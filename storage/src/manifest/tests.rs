@@ -65,7 +65,7 @@ fn manifest_with_format_level_uses_version_4() {
         for (level, expected) in [
             (
                 9,
-                "the directory's formats are at level 9, and this release supports levels up to 7: run a newer release",
+                "the directory's formats are at level 9, and this release supports levels up to 8: run a newer release",
             ),
             (1, "the manifest is damaged: the directory cannot be opened safely"),
             (0, "the manifest is damaged: the directory cannot be opened safely"),

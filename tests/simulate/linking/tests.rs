@@ -315,3 +315,83 @@ fn a_thousand_producers_write_through_a_chain_of_three_clusters_and_a_failback()
         assert_eq!(first.read("t").await, Vec::from_iter(0..1_200));
     });
 }
+
+/// Fails over, and leaves the values 10 to 14 only on `old` and 20 to 29 only on `new`.
+async fn lose_tail(old: &Site, new: &Site) {
+    new.promote(true).await;
+    zip(old.write(10..15), new.write(20..30)).await;
+}
+
+#[test]
+fn after_a_failback_no_group_skips_the_records_that_replace_the_lost_ones() {
+    for (is_emptied, rewound) in [(false, 10), (true, 0)] {
+        play(&[], async move |old, new| {
+            lose_tail(old, new).await;
+            old.commit("idle", 15).await;
+            old.commit("moved", 15).await;
+            new.commit("moved", 15).await;
+            if is_emptied {
+                old.admin.delete_records("t", 0, None).await.unwrap();
+            }
+            old.link_to(new).await;
+            let kept = if is_emptied { 0..0 } else { 0..15 };
+            old.check_stop(PartitionState::Diverged, kept, if is_emptied { 15 } else { 10 }).await;
+            old.check_equal(new).await;
+            old.promote(false).await;
+            assert_eq!((old.committed("idle").await, old.committed("moved").await), (rewound, 15));
+        });
+    }
+}
+
+#[test]
+fn an_adopted_topic_keeps_records_that_its_new_source_can_no_longer_compare() {
+    play(&[], async |old, new| {
+        lose_tail(old, new).await;
+        new.admin.delete_records("t", 0, None).await.unwrap();
+        old.link_to(new).await;
+        old.check_stop(PartitionState::Overtaken, 0..15, 0).await;
+    });
+}
+
+#[test]
+fn an_adopted_topic_keeps_its_longer_retention() {
+    play(&[], async |old, new| {
+        new.promote(false).await;
+        new.set("retention.ms", "3600000").await;
+        new.write(10..12).await;
+        new.admin.delete_records("t", 0, Some(10)).await.unwrap();
+        old.link_to(new).await;
+        assert_eq!(old.until_caught_up().await.topics[0].overrides, ["retention.ms"]);
+        assert_eq!(old.read("t").await, Vec::from_iter(0..12));
+    });
+}
+
+#[test]
+fn neither_records_nor_group_offsets_expire_while_the_source_is_unreachable() {
+    play(&[("retention.ms", "120000")], async |old, new| {
+        old.commit("group", 3).await;
+        old.world.sleep(15 * SECOND).await;
+        old.kill(&old.nodes);
+        old.world.sleep(320 * SECOND).await;
+        assert_eq!(new.read("t").await, Vec::from_iter(0..10));
+        new.promote(true).await;
+        old.world.sleep(15 * SECOND).await;
+        assert_eq!((new.committed("group").await, new.read("t").await), (3, Vec::new()));
+    });
+}
+
+#[test]
+fn a_planned_promotion_does_not_take_a_throttled_link_for_a_quiet_source() {
+    play(&[], async |old, new| {
+        let settings = LinkSettings { bytes_per_second: Some(1024), ..Default::default() };
+        new.alter(LinkAction::Alter(Box::new(settings))).await;
+        new.alter(LinkAction::BeginPromotion(Vec::new())).await;
+        new.until_caught_up().await;
+        let large = [10].into_iter().chain((0..2_000).map(|_| old.world.random()));
+        old.put(0, Some(&Vec::from_iter(large.flat_map(u64::to_be_bytes)))).await;
+        old.world.sleep(SECOND / 4).await;
+        old.write(11..12).await;
+        new.promote(false).await;
+        assert_eq!(new.read("t").await, Vec::from_iter(0..12));
+    });
+}

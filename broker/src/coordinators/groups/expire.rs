@@ -38,8 +38,9 @@ pub(super) async fn run(context: &GroupPartition, shard: &Rc<Shard>) {
     while !context.is_closed() && !world.is_stopping() {
         if world.now().since(checked) >= check_interval {
             checked = world.now();
-            let expired =
-                |group: &Group| expired_offsets(group, world.wall_ms(), retention_ms, per_step);
+            let expired = |group: &Group| {
+                expired_offsets(&shard.view.image(), group, world.wall_ms(), retention_ms, per_step)
+            };
             delete_in_steps(context, shard, "expired", expired).await;
             // A commit may have raced with the deletion of its topic, or a tombstone failed.
             must_retry = true;
@@ -107,6 +108,7 @@ async fn delete_in_steps(
 
 /// Returns up to `max` partitions whose committed offsets have expired (KIP-211).
 fn expired_offsets(
+    image: &metadata::Image,
     group: &Group,
     now_ms: i64,
     retention_ms: i64,
@@ -116,6 +118,9 @@ fn expired_offsets(
     let names = group.offsets.all().map(|(name, _)| &**name);
     let subscribed = LazyCell::new(|| group.kind.subscribed_topics(names));
     let is_unused = |topic: &str| subscribed.as_ref().is_some_and(|all| !all.contains(topic));
+    let may_expire = |at: &NamedPartition, it: &OffsetAndMetadata| {
+        super::mirrored::unrenewed_ms(image, at, it, now_ms).is_none_or(|it| it >= retention_ms)
+    };
     let classic = match &group.kind {
         GroupKind::Classic(classic) => classic,
         GroupKind::Consumer(consumer) => {
@@ -129,7 +134,7 @@ fn expired_offsets(
                 };
                 is_expired(used_ms) && is_unused(topic)
             };
-            return due_partitions(group, due, max);
+            return due_partitions(group, |at, it| due(&at.0, it) && may_expire(at, it), max);
         }
         GroupKind::Streams(streams) => {
             let due = |topic: &str, committed: &OffsetAndMetadata| {
@@ -140,7 +145,7 @@ fn expired_offsets(
                 };
                 is_expired(used_ms) && is_unused(topic)
             };
-            return due_partitions(group, due, max);
+            return due_partitions(group, |at, it| due(&at.0, it) && may_expire(at, it), max);
         }
         // Share groups have no committed offsets.
         GroupKind::Share(_) => return Vec::new(),
@@ -159,16 +164,16 @@ fn expired_offsets(
             _ => false,
         },
     };
-    due_partitions(group, due, max)
+    due_partitions(group, |at, it| due(&at.0, it) && may_expire(at, it), max)
 }
 
 fn due_partitions(
     group: &Group,
-    due: impl Fn(&str, &OffsetAndMetadata) -> bool,
+    due: impl Fn(&NamedPartition, &OffsetAndMetadata) -> bool,
     max: usize,
 ) -> Vec<NamedPartition> {
     let is_due = |(partition, one): &(NamedPartition, &OffsetAndMetadata)| {
-        due(&partition.0, one)
+        due(partition, one)
             && !group.offsets.is_pending(partition)
             && (!group.offsets.may_be_replaced(one) || mutation::on(Bug::ExpiryErasesCommit))
     };

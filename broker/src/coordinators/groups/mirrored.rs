@@ -5,12 +5,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use metadata::Image;
-use metadata::links::MirrorState;
-use protocol::ErrorCode;
+use metadata::links::{Mirror, MirrorPartition, MirrorState};
 use protocol::mutation::{self, Bug};
+use protocol::{ErrorCode, PartitionIndex, TopicPartition};
 
 use super::offset_requests::queue;
-use super::offsets::{OffsetAndMetadata, Offsets};
+use super::offsets::{NamedPartition, OffsetAndMetadata, Offsets};
 use super::state::GroupPartition;
 use super::{CommitOffsets, TopicOffsets};
 use crate::coordinators::engine::with_coordinator;
@@ -40,6 +40,46 @@ pub(super) fn awaits_last_copy(
         })
 }
 
+fn state_of<'a>(
+    image: &'a Image,
+    topic: &str,
+    index: i32,
+) -> Option<(&'a Mirror, &'a MirrorPartition)> {
+    let links = Some(image.links()).filter(|it| it.has_mirrors())?;
+    let id = TopicPartition { topic: image.topic_id(topic)?, index: PartitionIndex::new(index)? };
+    links.mirror(id.topic).zip(links.partition(id))
+}
+
+/// The offset `found` as clients get it: not beyond the records that a later resync has replaced.
+pub(super) fn rewound(
+    image: &Image,
+    topic: &str,
+    index: i32,
+    found: &OffsetAndMetadata,
+) -> OffsetAndMetadata {
+    let limit = state_of(image, topic, index)
+        .and_then(|(_, it)| it.position_max(|it| it.at_ms >= found.commit_ms));
+    match limit.filter(|it| *it < found.offset) {
+        Some(offset) => OffsetAndMetadata { offset, leader_epoch: -1, ..found.clone() },
+        None => found.clone(),
+    }
+}
+
+/// For how many milliseconds a copied offset could have been renewed, but was not. An outage of the
+/// source does not count, or a failover would find no offsets.
+pub(super) fn unrenewed_ms(
+    image: &Image,
+    (topic, index): &NamedPartition,
+    found: &OffsetAndMetadata,
+    now_ms: i64,
+) -> Option<i64> {
+    let (mirror, partition) = state_of(image, topic, *index).filter(|_| found.is_mirrored)?;
+    Some(match mirror.state.is_promoted() {
+        true => now_ms.saturating_sub(mirror.since_ms),
+        false => partition.progress.caught_up_ms.saturating_sub(found.commit_ms),
+    })
+}
+
 /// Leaves the offsets that have changed or are due for renewal, and that no client has committed.
 fn retain_due(shard: &Shard, known: &Offsets, topic: &mut TopicOffsets) {
     let image = shard.view.image();
@@ -58,7 +98,7 @@ fn retain_due(shard: &Shard, known: &Offsets, topic: &mut TopicOffsets) {
     topic.partitions.retain(|(index, offset, epoch, metadata)| {
         let found = known.get(&topic.topic, *index).filter(|it| !it.is_stale(Some(topic.topic_id)));
         !pending.contains(index)
-            && found.is_none_or(|it| {
+            && found.map(|it| rewound(&image, &topic.topic, *index, it)).is_none_or(|it| {
                 let is_same =
                     (it.offset, it.leader_epoch, &*it.metadata) == (*offset, *epoch, metadata);
                 (!it.is_local(mirror) || mutation::on(Bug::MirrorOverwritesCommit))

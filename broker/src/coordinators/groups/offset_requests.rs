@@ -310,7 +310,7 @@ pub(crate) async fn fetch(
             {
                 return (index, Err(ErrorCode::UnstableOffsetCommit));
             }
-            (index, Ok(found.cloned()))
+            (index, Ok(found.map(|it| super::mirrored::rewound(&image, topic, index, it))))
         };
         Ok(match fetch.topics {
             Some(topics) => topics

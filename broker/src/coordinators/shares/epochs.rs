@@ -6,8 +6,24 @@
 use protocol::ErrorCode;
 pub(crate) use protocol::kafka::share_state_log::EpochStart;
 
+use crate::partitions::partition::Partition;
+
 /// How many leader epochs are stored with a state.
 pub(super) const HISTORY_MAX: usize = 8;
+
+/// The latest epochs of a leader's log. The last one is the leader's own, also for a mirror.
+pub(super) fn history_of(partition: &Partition) -> Vec<EpochStart> {
+    let (log, own) = (&partition.log, partition.epoch().get());
+    let mut epochs = log.latest_epochs(HISTORY_MAX);
+    if partition.mirror().is_some() && epochs.last().is_none_or(|it| it.0 < own) {
+        epochs = log.latest_epochs(HISTORY_MAX - 1);
+        epochs.push((own, log.log_end_offset().get()));
+    }
+    epochs
+        .into_iter()
+        .map(|(leader_epoch, start_offset)| EpochStart { leader_epoch, start_offset })
+        .collect()
+}
 
 /// Returns the offset below which this log has the same records as a log with the epochs
 /// `history`, oldest first. `epoch_end` is the lookup of OffsetForLeaderEpoch in this log. The

@@ -100,10 +100,8 @@ impl SharePartition {
         key: SharePartitionKey,
         partition: Rc<Partition>,
     ) -> Rc<Self> {
-        let start = |(leader_epoch, start_offset)| EpochStart { leader_epoch, start_offset };
-        let epochs = partition.log.latest_epochs(epochs::HISTORY_MAX);
         let share = Rc::new(Self {
-            epoch_history: epochs.into_iter().map(start).collect(),
+            epoch_history: epochs::history_of(&partition),
             applied_settings: RefCell::new(shard.shares.settings_of(shard, &key.group)),
             key,
             partition,
@@ -207,6 +205,14 @@ impl SharePartition {
         // after a read make finished records deliverable again.
         let log = &self.partition.log;
         let end = end.unwrap_or_else(|| log.log_end_offset().get());
+        let written_in = epoch_history.last().map_or(i32::MAX, |it| it.leader_epoch);
+        let rewound = shard
+            .view
+            .image()
+            .links()
+            .partition(self.partition.id)
+            .and_then(|it| it.position_max(|it| it.epoch.get() > written_in));
+        let end = end.min(rewound.unwrap_or(end));
         let start = tiered::log_start(shard, log);
         window.clamp_to_log(start, end.max(start));
         self.write(shard, window.snapshot()).await?;
@@ -219,7 +225,12 @@ impl SharePartition {
             leader_epoch: self.partition.epoch().get(),
             state_epoch: self.state_epoch.get(),
             snapshot,
-            epoch_history: self.epoch_history.clone(),
+            // A mirror's log gains the epochs of its source under one leader.
+            epoch_history: match self.partition.mirror().is_some() && !self.partition.has_resigned()
+            {
+                true => epochs::history_of(&self.partition),
+                false => self.epoch_history.clone(),
+            },
         };
         persister::write(shard, &self.key, write).await
     }

@@ -6,7 +6,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use inspect::links::Obstacle;
-use metadata::links::{MirrorEvent, MirrorState, Promotion};
+use metadata::config::TopicConfig;
+use metadata::links::{Mirror, MirrorEvent, MirrorState, Promotion};
 use protocol::mutation::{self, Bug};
 use protocol::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use runtime::sync::{Notify, Semaphore};
@@ -18,6 +19,20 @@ use super::{Partition, ProduceError};
 use crate::shard::Shard;
 
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+/// Twice the longest interval at which a link copies configs.
+const COMPACTION_LAG_MS_MIN: u64 = 60_000;
+
+/// The configs of a read-only mirror arrive later than its records, so applying them at once could
+/// delete what the source keeps. Its log start offset follows the source's instead.
+pub(crate) fn mirror_config(mut config: TopicConfig, mirror: &Mirror) -> TopicConfig {
+    if !mirror.has_own_retention() {
+        (config.retention_ms, config.retention_bytes) = (None, None);
+    }
+    if !mirror.is_overridden("min.compaction.lag.ms") {
+        config.min_compaction_lag_ms = config.min_compaction_lag_ms.max(COMPACTION_LAG_MS_MIN);
+    }
+    config
+}
 
 /// What a shard keeps about links, besides its partitions.
 pub(crate) struct LinkStates {

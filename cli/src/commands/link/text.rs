@@ -55,10 +55,7 @@ fn losses(topic: &MirrorStatus) -> Vec<String> {
             _ if it.state != PartitionState::Promoted => {}
             Some((0, _)) => {}
             Some((count, end)) => add(format!("lost the source's {}", offsets(end - count, end))),
-            None => add(format!(
-                "its own records begin at offset {}; what it lacks of the source's is unknown",
-                it.end_offset
-            )),
+            None => add("what it lacks of the source's records is unknown".to_owned()),
         }
         for (producer, first) in &it.aborted_transactions {
             add(format!(
@@ -117,14 +114,18 @@ pub(super) fn status(link: &LinkStatus) -> String {
         ));
     }
     let mirrored = Vec::from_iter(
-        link.topics.iter().filter(|it| it.phase != "promoted").flat_map(|it| &it.partitions),
+        link.topics
+            .iter()
+            .filter(|it| it.phase != "promoted" && it.state != PartitionState::Replaced)
+            .flat_map(|it| &it.partitions),
     );
     let silence_ms = mirrored.iter().filter_map(|it| it.contact_ms_ago).max();
     match link.lag.lag_records.zip(silence_ms) {
         _ if mirrored.is_empty() => {}
         Some((count, ms)) => lines.push(format!(
-            "a failover now would lose {}, and those that the source has received in the last {}",
+            "a failover now would lose {}, {}and those that the source has received in the last {}",
             counted(count as usize, "record"),
+            if link.obstacles.is_empty() { "" } else { "what cannot be copied, " },
             human_duration(ms)
         )),
         None => lines.push("what a failover would lose is unknown for some partitions".to_owned()),
@@ -140,6 +141,16 @@ pub(super) fn promotion(link: &LinkStatus, is_forced: bool) -> String {
         counted(partitions.len(), "partition")
     )];
     lines.extend(reasons(link).chain(link.topics.iter().flat_map(losses)));
+    lines.extend(link.obstacles.iter().map(obstacle));
+    for topic in link.topics.iter().filter(|_| is_forced) {
+        let promoted = topic.partitions.iter().filter(|it| it.state == PartitionState::Promoted);
+        lines.extend(promoted.map(|it| {
+            format!(
+                "{}:{}: new records begin at offset {}",
+                topic.name, it.partition, it.end_offset
+            )
+        }));
+    }
     let unconfirmed = partitions.iter().filter(|it| it.state != PartitionState::Promoted).count();
     if unconfirmed > 0 {
         lines.push(format!("the report lacks {} without a leader or enough in-sync replicas; see 'corelog cluster health'", counted(unconfirmed, "partition")));

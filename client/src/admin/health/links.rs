@@ -1,6 +1,6 @@
 //! The problems of cluster links.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use inspect::links::{LinkStatus, PartitionState};
 
@@ -13,7 +13,22 @@ impl ClusterHealth {
     /// `reports` has each broker's report on each link.
     pub(super) fn check_links(&mut self, reports: impl Iterator<Item = LinkStatus>) {
         let mut counts = BTreeMap::<_, usize>::new();
+        let mut problems = BTreeSet::new();
         for link in reports {
+            if link.topics.iter().any(|it| it.phase == "promoting") {
+                problems.insert((
+                    link.name.clone(),
+                    "link_promoting",
+                    "is being promoted, and producers wait until that is finished or cancelled",
+                ));
+            }
+            if !link.obstacles.is_empty() {
+                problems.insert((
+                    link.name.clone(),
+                    "link_obstacles",
+                    "cannot copy some topics, ACLs or groups",
+                ));
+            }
             for it in link.topics.iter().flat_map(|it| &it.partitions) {
                 let is_silent = it.state == PartitionState::Failing
                     && it.contact_ms_ago.is_none_or(|it| it > SILENCE_MS_MAX);
@@ -21,6 +36,10 @@ impl ClusterHealth {
                     *counts.entry((link.name.clone(), it.state)).or_default() += 1;
                 }
             }
+        }
+        for (link, kind, problem) in problems {
+            let remedy = format!("'corelog link status {link}' shows the details");
+            self.add(Severity::Warning, kind, format!("link {link} {problem}"), &remedy);
         }
         for ((link, state), count) in counts {
             let kind = if state.is_stopped() { "mirror_stopped" } else { "mirror_failing" };

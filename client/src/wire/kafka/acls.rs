@@ -14,6 +14,15 @@ const ANY: i8 = 1;
 impl KafkaConnection {
     /// Lists the ACLs that match `filter`.
     pub(crate) async fn list_acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, ClientError> {
+        self.list_acls_up_to(filter, usize::MAX).await
+    }
+
+    /// Fails if the result would exceed `bytes_max`. It repeats the names that a response has once.
+    pub(super) async fn list_acls_up_to(
+        &self,
+        filter: &AclFilter,
+        bytes_max: usize,
+    ) -> Result<Vec<Acl>, ClientError> {
         let request = DescribeAclsRequest {
             resource_type_filter: filter.resource.map_or(ANY, ResourceType::code),
             resource_name_filter: filter.name.as_deref(),
@@ -26,6 +35,13 @@ impl KafkaConnection {
         let reply = self.shared.call(&request).await?;
         let body = self.shared.read(&reply, Reply::body)?;
         check_error_code(body.error_code, body.error_message)?;
+        let sizes = body
+            .resources
+            .iter()
+            .map(|it| it.acls.len() * (size_of::<Acl>() + it.resource_name.len()));
+        if sizes.sum::<usize>() > bytes_max {
+            return Err(ClientError::Config(format!("the ACLs take more than {bytes_max} bytes")));
+        }
         let mut acls = Vec::new();
         for resource in &body.resources {
             for acl in &resource.acls {

@@ -175,8 +175,12 @@ impl FetchSession<'_> {
                 });
             }
         }
+        // Over its quota, a client gets an empty response whatever has changed (KIP-219).
+        let is_throttled = body.responses.is_empty() && body.throttle_time_ms > 0;
         for it in state.topics.values_mut().flat_map(|known| known.partitions.values_mut()) {
-            if let Some((position, ends)) = it.position.take().zip(it.ends) {
+            if let Some((position, ends)) = it.position.take().zip(it.ends)
+                && !is_throttled
+            {
                 outcomes[position] = Some(FetchedPart {
                     error: ErrorCode::None,
                     log_start: -1,

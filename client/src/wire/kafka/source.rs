@@ -20,7 +20,7 @@ use protocol::kafka::offset_for_leader_epoch::{
 use runtime::World;
 
 use super::{KafkaConnection, Reply, check_error_code, version_of};
-use crate::call::{FetchPart, OffsetPart, TopicSelection};
+use crate::call::{FetchPart, FetchedPart, OffsetPart, TopicSelection};
 use crate::{
     Broker, ClientError, Cluster, ClusterConfig, ClusterView, Credentials, FetchLimits, Isolation,
     SaslMechanism, Secret, TopicView, Trust,
@@ -30,7 +30,7 @@ const BROKERS_MAX: usize = 500;
 /// Enough for a fetch response with the largest batch that can be replicated.
 const RESPONSE_BYTES_MAX: usize = 20 << 20;
 const TOPIC_RESOURCE: i8 = 2;
-/// The last version of OffsetFetch that has one group.
+/// The last version of OffsetFetch that has one group, and the first with `require_stable`.
 const SINGLE_GROUP_VERSION: i16 = 7;
 
 /// The result for one topic or partition. One that the response omits has `UnknownServerError`.
@@ -210,33 +210,30 @@ impl Source {
 pub struct SourceConnection(KafkaConnection);
 
 impl SourceConnection {
-    /// Fetches each partition from its offset, in the connection's fetch session.
+    /// Fetches each partition from its offset, in the connection's fetch session. Returns `None` if
+    /// the response says nothing about any partition, as when it is throttled.
     pub async fn fetch<'a>(
         &self,
         limits: FetchLimits,
         parts: impl Iterator<Item = (&'a SourcePartition, i64)>,
-    ) -> Result<Vec<Outcome<SourceFetch>>, ClientError> {
+    ) -> Result<Option<Vec<Outcome<SourceFetch>>>, ClientError> {
         let parts = parts.map(|(it, offset)| FetchPart {
             topic: Rc::clone(&it.topic.topic),
             partition: it.index,
             offset,
             leader_epoch: it.leader_epoch,
         });
-        let found = self.0.fetch(limits, &Vec::from_iter(parts)).await?.into_iter();
-        Ok(found
-            .map(|it| {
-                outcome(it.map(|it| {
-                    (
-                        it.error,
-                        SourceFetch {
-                            start: it.log_start,
-                            end: it.readable_end,
-                            records: it.records,
-                        },
-                    )
-                }))
-            })
-            .collect())
+        let found = self.0.fetch(limits, &Vec::from_iter(parts)).await?;
+        if found.iter().all(Option::is_none) {
+            return Ok(None);
+        }
+        let convert = |it: FetchedPart| {
+            (
+                it.error,
+                SourceFetch { start: it.log_start, end: it.readable_end, records: it.records },
+            )
+        };
+        Ok(Some(found.into_iter().map(|it| outcome(it.map(convert))).collect()))
     }
 
     /// Returns the leader epoch and offset for a ListOffsets timestamp: -1 for the high watermark,
@@ -318,7 +315,7 @@ impl SourceConnection {
 
     /// Lists all ACLs.
     pub async fn acls(&self) -> Result<Vec<Acl>, ClientError> {
-        self.0.list_acls(&AclFilter::default()).await
+        self.0.list_acls_up_to(&AclFilter::default(), 2 * RESPONSE_BYTES_MAX).await
     }
 
     /// Lists the groups that this broker coordinates, except share groups.
@@ -327,11 +324,14 @@ impl SourceConnection {
         Ok(listed.filter(|it| it.protocol_type != "share").map(|it| it.id).collect())
     }
 
-    /// Returns all committed offsets of a group that this broker coordinates, by topic.
+    /// Returns all committed offsets of a group that this broker coordinates, by topic. With
+    /// `require_stable`, a topic for which a transaction has pending offsets has an error
+    /// (KIP-447).
     pub async fn group_offsets(
         &self,
         group_id: &str,
-    ) -> Result<Vec<(String, Vec<SourceOffset>)>, ClientError> {
+        require_stable: bool,
+    ) -> Result<Vec<(String, Outcome<Vec<SourceOffset>>)>, ClientError> {
         let version = version_of(
             Api::OffsetFetch,
             self.0.shared.version(Api::OffsetFetch)?.number.min(SINGLE_GROUP_VERSION),
@@ -340,7 +340,12 @@ impl SourceConnection {
             .0
             .shared
             .call_with_version(
-                &OffsetFetchRequest { group_id, topics: None, ..Default::default() },
+                &OffsetFetchRequest {
+                    group_id,
+                    topics: None,
+                    require_stable: require_stable && version.number == SINGLE_GROUP_VERSION,
+                    ..Default::default()
+                },
                 version,
             )
             .await?;
@@ -348,7 +353,7 @@ impl SourceConnection {
         check_error_code(body.error_code, None)?;
         let topics = body.topics.iter().map(|topic| {
             let offsets = topic.partitions.iter().map(|it| {
-                check_error_code(it.error_code, None)?;
+                outcome(Some((it.error_code, ())))?;
                 Ok((
                     it.partition_index,
                     it.committed_offset,
@@ -356,8 +361,8 @@ impl SourceConnection {
                     it.metadata.unwrap_or_default().to_owned(),
                 ))
             });
-            Ok((topic.name.to_owned(), offsets.collect::<Result<_, ClientError>>()?))
+            (topic.name.to_owned(), offsets.collect())
         });
-        topics.collect()
+        Ok(topics.collect())
     }
 }

@@ -2,8 +2,8 @@
 
 use super::{DecodeError, Field, Fields, structs, variants};
 use crate::links::{
-    Link, LinkCommand, LinkRecord, Mirror, MirrorEvent, MirrorPartition, MirrorState, Progress,
-    Promotion, SourceTopic, Stop, Truncation,
+    Divergence, Link, LinkCommand, LinkRecord, Mirror, MirrorEvent, MirrorPartition, MirrorState,
+    Progress, Promotion, Rewind, SourceTopic, Stop, Truncation,
 };
 
 variants! { LinkCommand:
@@ -23,7 +23,7 @@ variants! { LinkRecord:
     2 Mirror(topic, mirror);
     3 Partition(partition, state);
     4 Excluded(link, topic, is_excluded);
-    5 AclOwner(acl, link);
+    5 AclOwners(acl, links);
     6 PurgedEpoch(epoch);
 }
 
@@ -43,7 +43,7 @@ variants! { MirrorState:
 }
 
 variants! { Stop:
-    1 Diverged(end);
+    1 Diverged(divergence);
     2 Replaced;
     3 Overtaken;
     4 Stale;
@@ -55,7 +55,11 @@ structs! {
         bytes_per_second, replication_factor, configs, is_paused, state
     }
     Mirror { link, source_id, state, since_ms, overrides }
-    MirrorPartition { start, truncation, is_adopted, is_draining, stop, progress, skipped, promotion }
+    MirrorPartition {
+        start, truncation, is_adopted, is_draining, stop, progress, skipped, promotion, rewinds
+    }
+    Rewind { offset, at_ms, epoch }
+    Divergence { offset, can_truncate }
     Truncation { epoch, previous, end }
     Progress { caught_up_ms, caught_up_end, source_end, source_epoch, contact_ms }
     Promotion { epoch, end, aborted }

@@ -190,3 +190,21 @@ fn an_oversized_message_is_rejected_before_anything_is_decompressed() {
     }
     assert!(convert_within(&gzip, 200, &mut budget).is_ok() && budget < BUDGET);
 }
+
+#[test]
+fn a_stored_message_set_keeps_the_offsets_that_compaction_has_left() {
+    let at = |offset: i64, message: Vec<u8>| [&offset.to_be_bytes(), &message[8..]].concat();
+    let convert = |magic, inner: [i64; 2]| {
+        let inner = inner.map(|it| at(it, plain(magic))).concat();
+        let outer =
+            at(107, wrapper(magic, Compression::Gzip, compressed(Compression::Gzip, &inner)));
+        let mut bytes = Vec::new();
+        convert_stored(&outer, crate::LeaderEpoch::ZERO, &mut { BUDGET }, &mut bytes)?;
+        let header = *RawBatch(&bytes).check().unwrap().header();
+        Ok((header.base_offset(), header.last_offset_delta(), header.record_count()))
+    };
+    assert_eq!(convert(0, [102, 107]), Ok((102, 5, 2)));
+    assert_eq!(convert(1, [2, 7]), Ok((102, 5, 2)));
+    assert_eq!(convert(1, [7, 2]), Err(MessageSetError::Offsets));
+    assert_eq!(convert(1, [0, 200]), Err(MessageSetError::Offsets));
+}
