@@ -56,6 +56,8 @@ pub(crate) struct FetchPart {
     pub(crate) partition: i32,
     pub(crate) offset: i64,
     pub(crate) leader_epoch: i32,
+    /// The leader epoch of the batch before `offset`, for the broker to check (KIP-595), or -1.
+    pub(crate) last_fetched_epoch: i32,
 }
 
 /// The Fetch result for one partition.
@@ -66,6 +68,8 @@ pub(crate) struct FetchedPart {
     pub(crate) readable_end: i64,
     /// The log start offset, or -1 if it was not sent.
     pub(crate) log_start: i64,
+    /// If the log lacks the last fetched batch, the offset at which it was truncated.
+    pub(crate) truncated_at: Option<i64>,
     /// Aborted transactions whose records must be skipped.
     pub(crate) aborted: Vec<AbortedTransaction>,
     /// Record batches; the last one may be truncated.

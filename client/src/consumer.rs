@@ -86,6 +86,18 @@ struct AssignedPartition {
     previous: Option<(TopicId, i64)>,
     /// The partition's fetch size, which grows if a single batch does not fit.
     bytes_max: i32,
+    last_batch: Option<LastBatch>,
+}
+
+/// The last fetched batch, which each new leader must confirm (KIP-320).
+#[derive(Debug, Clone, Copy)]
+struct LastBatch {
+    generation: position::Generation,
+    /// The offset after it.
+    next: i64,
+    epoch: i32,
+    /// The leader epoch in which the log was last seen to have it.
+    confirmed_in: i32,
 }
 
 /// Maximum number of queued errors, so that they do not pile up if the application stops polling.
@@ -265,6 +277,7 @@ impl Shared {
             topic_id: id.0,
             is_from_group: false,
             previous: None,
+            last_batch: None,
             bytes_max: wire_bytes(self.config.partition_bytes_max),
         }
     }

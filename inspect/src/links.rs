@@ -213,6 +213,8 @@ pub enum PartitionState {
     Overtaken,
     /// Stopped: the source may have removed tombstones that were not copied.
     Stale,
+    /// Stopped: it was adopted, and has deleted old records that the source keeps.
+    Incomplete,
     /// Stopped: the source's log is shorter or differs.
     Diverged,
     /// Stopped: the source has deleted or recreated the topic.

@@ -23,9 +23,12 @@ const REWINDS_MAX: usize = 8;
 /// The configs that determine which records a topic keeps.
 pub const RETENTION_CONFIGS: [&str; 3] = ["cleanup.policy", "retention.ms", "retention.bytes"];
 /// The topic configs whose effective values follow the source.
-pub const COPIED_CONFIGS: [&str; 14] = [
+pub const COPIED_CONFIGS: [&str; 17] = [
     "cleanup.policy",
+    "compression.gzip.level",
+    "compression.lz4.level",
     "compression.type",
+    "compression.zstd.level",
     "delete.retention.ms",
     "max.compaction.lag.ms",
     "max.message.bytes",
@@ -113,9 +116,28 @@ pub struct Mirror {
     pub since_ms: i64,
     /// Those of [`COPIED_CONFIGS`] that were set here, and do not follow the source.
     pub overrides: Vec<String>,
+    /// Whether it was adopted with a shorter retention than its source's.
+    pub had_shorter_retention: bool,
+    /// When the source last raised `delete.retention.ms`, and the lower value, which applies to the
+    /// tombstones from before.
+    pub raised_delete_retention: Option<(i64, i64)>,
 }
 
 impl Mirror {
+    /// The state of a topic that becomes a mirror of the link `name` at `now_ms`.
+    pub fn new(name: &str, link: &Link, now_ms: i64) -> Self {
+        let overrides = link.configs.keys().filter(|it| COPIED_CONFIGS.contains(&it.as_str()));
+        Self {
+            link: name.to_owned(),
+            source_id: TopicId::ZERO,
+            state: link.state,
+            since_ms: now_ms,
+            overrides: overrides.cloned().collect(),
+            had_shorter_retention: false,
+            raised_delete_retention: None,
+        }
+    }
+
     /// Whether `config` does not follow the source.
     pub fn is_overridden(&self, config: &str) -> bool {
         self.overrides.iter().any(|it| it == config)
@@ -146,7 +168,8 @@ pub struct MirrorPartition {
     pub skipped: i64,
     /// Set from the promotion on.
     pub promotion: Option<Promotion>,
-    /// The resyncs that have replaced records, in ascending order of time and of offset.
+    /// The resyncs and promotions that may have replaced records, in ascending order of time and of
+    /// offset.
     pub rewinds: Vec<Rewind>,
 }
 
@@ -167,8 +190,8 @@ impl MirrorPartition {
     }
 }
 
-/// A resync after which other records have the offsets from `offset` on. A group that had read
-/// beyond that offset continues there.
+/// A resync or promotion after which other records may have the offsets from `offset` on. A group
+/// that had read beyond that offset continues there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rewind {
     /// The first offset that may have another record.
@@ -211,6 +234,8 @@ pub enum Stop {
     Overtaken,
     /// The source may have removed tombstones or markers that were not copied.
     Stale,
+    /// An adopted partition has deleted old records that the source keeps.
+    Incomplete,
 }
 
 impl Stop {
@@ -221,6 +246,7 @@ impl Stop {
             Self::Replaced => "replaced",
             Self::Overtaken => "overtaken",
             Self::Stale => "stale",
+            Self::Incomplete => "incomplete",
         }
     }
 }
@@ -246,6 +272,8 @@ pub struct Progress {
 pub struct Promotion {
     /// The first leader epoch that accepts writes.
     pub epoch: LeaderEpoch,
+    /// The log start offset when `end` was stored.
+    pub start: i64,
     /// The offset after the last copied record, once that is committed.
     pub end: Option<i64>,
     /// The producer id and first offset of transactions that were aborted.

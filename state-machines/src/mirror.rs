@@ -31,6 +31,10 @@ pub struct LocalLog {
     pub is_adopted: bool,
     /// Whether it keeps records that the source has deleted.
     pub has_own_retention: bool,
+    /// Its log start offset, if it was adopted with a shorter retention than the source's.
+    pub expired_below: Option<i64>,
+    /// See [`metadata::links::Mirror::raised_delete_retention`].
+    pub raised_delete_retention: Option<(i64, i64)>,
     /// The current time in milliseconds since the Unix epoch.
     pub now_ms: i64,
 }
@@ -144,6 +148,8 @@ impl Copier {
         self.reset();
         self.progress.source_epoch = self.progress.source_epoch.max(source.epoch);
         (self.progress.source_end, self.progress.contact_ms) = (Some(source.end), local.now_ms);
+        let is_incomplete = local.expired_below > Some(source.start);
+        let can_truncate = can_truncate && !is_incomplete;
         if shared_end < local.end && !mutation::on(Bug::MirrorEpochsNotCompared) {
             // Epochs whose records are deleted seem to end at the log start offset.
             return Err(Stop::Diverged(
@@ -152,9 +158,15 @@ impl Copier {
             ));
         }
         // The offsets of records that were deleted here may hold other records on the source.
-        let hides_records = local.is_adopted && local.is_empty && source.start < local.end;
+        let may_differ = local.is_adopted
+            || !local.has_own_retention
+            || matches!(local.stop, Some(Stop::Diverged(_)));
+        let hides_records = may_differ && local.is_empty && source.start < local.end;
         if source.end < local.end || hides_records {
             return Err(Stop::Diverged(None));
+        }
+        if is_incomplete {
+            return Err(Stop::Incomplete);
         }
         // Following this log start offset would delete records that were never compared.
         if local.is_adopted
@@ -217,11 +229,10 @@ impl Copier {
         if base.min(source.start) > local.end {
             return BatchAction::Report(self.overtaken(local, base.min(source.start)));
         }
-        let limit_ms = source.delete_retention_ms.max(if self.progress.caught_up_end.is_none() {
-            FIRST_COPY_MS
-        } else {
-            0
-        });
+        let earlier = local.raised_delete_retention.filter(|it| self.progress.caught_up_ms < it.0);
+        let kept_ms = earlier.map_or(i64::MAX, |it| it.1).min(source.delete_retention_ms);
+        let limit_ms =
+            kept_ms.max(if self.progress.caught_up_end.is_none() { FIRST_COPY_MS } else { 0 });
         let is_compacted = base > local.end || !has_all_records(batch);
         let is_late =
             !local.is_empty && local.now_ms.saturating_sub(self.progress.caught_up_ms) > limit_ms;
@@ -339,6 +350,9 @@ mod tests {
         assert_eq!(decide(0, &[last, next], |it| it.now_ms = 101), BatchAction::Append);
         assert_eq!(decide(0, &[last, later], |it| it.now_ms = 100), BatchAction::Append);
         assert_eq!(decide(0, &[last, later], |it| it.now_ms = 101), stop(Some(Stop::Stale)));
+        let raised =
+            |it: &mut LocalLog| (it.now_ms, it.raised_delete_retention) = (99, Some((90, 50)));
+        assert_eq!(decide(0, &[last, later], raised), stop(Some(Stop::Stale)));
         assert_eq!(decide(0, &[batch(9, 2, 1)], |_| {}), stop(Some(Stop::Diverged(None))));
         assert_eq!(
             decide(15, &[later], |it| it.has_own_retention = true),
@@ -356,6 +370,19 @@ mod tests {
         let diverged: fn(&mut LocalLog) = |it| it.stop = Some(Stop::Diverged(None));
         assert_eq!(decide(0, &[last, next], diverged), stop(None));
         assert_eq!(decide(15, &[later], diverged), stop(Some(Stop::Diverged(None))));
+    }
+
+    #[test]
+    fn a_log_that_lacks_older_records_of_its_source_does_not_continue() {
+        let verify = |local: LocalLog| {
+            let source = SourceLog { start: 5, end: 20, ..SourceLog::default() };
+            Copier::default().verify(&LocalLog { end: 10, ..local }, source, 10, true, None)
+        };
+        let empty = LocalLog { is_empty: true, ..LocalLog::default() };
+        assert_eq!(verify(empty), Err(Stop::Diverged(None)));
+        assert_eq!(verify(LocalLog { has_own_retention: true, ..empty }), Ok(()));
+        let expired = |start| LocalLog { expired_below: Some(start), ..LocalLog::default() };
+        assert_eq!((verify(expired(5)), verify(expired(6))), (Ok(()), Err(Stop::Incomplete)));
     }
 
     #[test]

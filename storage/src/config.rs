@@ -185,6 +185,8 @@ pub struct LogConfig {
     pub index_interval_bytes: u32,
     /// Compaction settings, if `cleanup.policy` contains `compact`.
     pub compaction: Option<CompactionConfig>,
+    /// For how long after it was sealed a segment is not compacted, in milliseconds.
+    pub compaction_delay_ms: i64,
 }
 
 /// Compaction settings of a log, with Kafka's names and defaults.
@@ -228,6 +230,7 @@ impl Default for LogConfig {
             timestamp_after_max_ms: 60 * 60 * 1000,
             index_interval_bytes: 4096,
             compaction: None,
+            compaction_delay_ms: 0,
         }
     }
 }

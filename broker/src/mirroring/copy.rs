@@ -46,6 +46,8 @@ pub(super) enum CopyError {
     Append(#[from] AppendError),
     #[error("cannot read the mirror's last batch: {0}")]
     Read(#[from] ReadError),
+    #[error("cannot read the mirror's last batch from the object store")]
+    RemoteRead,
 }
 
 /// A read-only partition that this shard leads, for the duration of one assignment.
@@ -160,6 +162,10 @@ impl LedMirror {
     pub(super) fn local(&self) -> LocalLog {
         let (image, id, log) = (self.shard.view.image(), self.partition.id, &self.partition.log);
         let (stored, end) = (image.links().partition(id), log.log_end_offset().get());
+        let (mirror, is_adopted) =
+            (image.links().mirror(id.topic), stored.is_some_and(|it| it.is_adopted));
+        let may_lack_records = is_adopted
+            && mirror.is_some_and(|it| it.had_shorter_retention && !it.has_own_retention());
         LocalLog {
             end,
             is_empty: log.is_empty() && tiered::log_start(&self.shard, log) >= end,
@@ -168,25 +174,38 @@ impl LedMirror {
                 .or_else(|| LeaderEpoch::new(image.remote_log(id)?.last()?.last_epoch())),
             epoch: self.partition.epoch(),
             stop: stored.and_then(|it| it.stop),
-            is_adopted: stored.is_some_and(|it| it.is_adopted),
-            has_own_retention: image
-                .links()
-                .mirror(id.topic)
-                .is_some_and(metadata::links::Mirror::has_own_retention),
+            is_adopted,
+            has_own_retention: mirror.is_some_and(metadata::links::Mirror::has_own_retention),
+            expired_below: may_lack_records.then(|| tiered::log_start(&self.shard, log)),
+            raised_delete_retention: mirror
+                .filter(|it| !it.is_overridden("delete.retention.ms"))
+                .and_then(|it| it.raised_delete_retention),
             now_ms: self.shard.world.wall_ms(),
         }
     }
 
-    async fn last_batch(&self) -> Result<Option<BatchHeader>, ReadError> {
-        let log = &self.partition.log;
-        let Some(last) =
-            Offset::new(log.log_end_offset().get() - 1).filter(|it| *it >= log.log_start_offset())
+    async fn last_batch(&self) -> Result<Option<BatchHeader>, CopyError> {
+        let (shard, log) = (&self.shard, &self.partition.log);
+        let Some(last) = Offset::new(log.log_end_offset().get() - 1)
+            .filter(|it| it.get() >= tiered::log_start(shard, log))
         else {
             return Ok(None);
         };
-        let read = log
-            .read(last, ReadLimit { max_bytes: 1, end: Offset::MAX, at_least_one: true })
-            .await?;
+        if let Some(known) = self.state.last_batch.get() {
+            return Ok(Some(known));
+        }
+        let limit = ReadLimit { max_bytes: 1, end: Offset::MAX, at_least_one: true };
+        if last < log.log_start_offset() {
+            tiered::until_loaded(shard, self.partition.id, last.get()).await;
+            return match tiered::read(shard, log, last.get(), limit) {
+                Ok(tiered::RemoteRead::Records(batches, _)) => {
+                    Ok(BatchHeader::peek(&batches).copied())
+                }
+                Ok(tiered::RemoteRead::Skip(_)) => Ok(None),
+                Err(_) => Err(CopyError::RemoteRead),
+            };
+        }
+        let read = log.read(last, limit).await?;
         let header =
             Vec::from_iter(read.slices.iter().flat_map(|it| it.iter().copied()).take(HEADER_BYTES));
         Ok(BatchHeader::peek(&header).copied())
@@ -212,6 +231,7 @@ impl LedMirror {
             return Err(CopyError::InvalidResponse);
         }
         let last = self.last_batch().await?;
+        self.state.last_batch.update(|it| it.or(last));
         let (local, log, config) = (self.local(), &self.partition.log, self.partition.config());
         // A log in an old format has no epochs.
         let (epoch, end) = LeaderEpoch::new(epoch_end.0)
@@ -304,6 +324,12 @@ impl LedMirror {
                         max_timestamp: None,
                     };
                     local.end = self.partition.log.append(&batch, context)?.next_offset.get();
+                    self.state.last_batch.set(Some(*batch.header()));
+                    if local.is_empty {
+                        self.state
+                            .first_start
+                            .set(copier.borrow().verified().map_or(0, |it| it.start));
+                    }
                     (local.is_empty, local.last_epoch) =
                         (false, LeaderEpoch::new(batch.header().leader_epoch()));
                     self.shard.metrics.add(Count::LinkBytes, bytes as u64);

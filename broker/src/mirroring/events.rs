@@ -48,21 +48,23 @@ pub(super) async fn run(shard: &Rc<Shard>) {
 }
 
 async fn follow_log_start(shard: &Rc<Shard>, partition: Rc<Partition>) {
-    let source = partition.mirror().and_then(|it| it.copier.borrow().verified());
+    let Some(mirror) = partition.mirror() else { return };
+    let follows = {
+        let (image, id) = (shard.view.image(), partition.id);
+        image.links().partition(id).is_some_and(|it| !it.is_adopted && it.stop.is_none())
+            && image.links().mirror(id.topic).is_some_and(|it| !it.has_own_retention())
+    };
     // Beyond the log's end, the copier decides between a restart and a stop.
-    let source = source.filter(|it| it.start <= partition.log.log_end_offset().get());
-    let start = source.map_or(0, |it| it.start).min(partition.high_watermark());
+    let source = mirror
+        .copier
+        .borrow()
+        .verified()
+        .filter(|it| follows && it.start <= partition.log.log_end_offset().get());
+    let start =
+        source.map_or(mirror.first_start.get(), |it| it.start).min(partition.high_watermark());
     if start > 0
         && start > tiered::log_start(shard, &partition.log)
         && !partition.has_resigned()
-        && partition.is_verified_mirror(shard)
-        && shard.view.image().links().partition(partition.id).is_some_and(|it| !it.is_adopted)
-        && shard
-            .view
-            .image()
-            .links()
-            .mirror(partition.id.topic)
-            .is_some_and(|it| !it.has_own_retention())
         && let Err(code) =
             trim_to(Rc::clone(shard), Rc::clone(&partition), Offset::new(start).unwrap_or_default())
                 .await
@@ -143,8 +145,12 @@ fn due_event(
             .into_iter()
             .take(ABORTED_MAX)
             .map(|it| (it.producer, it.first));
-        let promotion =
-            Promotion { end: Some(end), aborted: aborted.collect(), epoch: promotion.epoch };
+        let promotion = Promotion {
+            start: tiered::log_start(shard, &partition.log).min(end),
+            end: Some(end),
+            aborted: aborted.collect(),
+            epoch: promotion.epoch,
+        };
         return (partition.last_stable_offset() >= end).then_some(MirrorEvent::Promoted(promotion));
     };
     if mirror.is_draining {

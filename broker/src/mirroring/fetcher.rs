@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use client::{ClientError, FetchLimits, Isolation, SourceConnection, SourcePartition};
 use futures_util::future::try_join4;
+use futures_util::{StreamExt, stream};
 use metadata::links::MirrorState;
 use protocol::LeaderEpoch;
 use runtime::ShardId;
@@ -30,6 +31,8 @@ const INTERVAL_PER_PARTITION: Duration = Duration::from_micros(50);
 const IDLE_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a fetch waits for the followers to receive the response before the last.
 const COMMIT_WAIT: Duration = Duration::from_secs(1);
+/// How many last batches are read at once, possibly from the object store.
+const CONCURRENT_READS: usize = 8;
 pub(super) const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
@@ -172,7 +175,7 @@ impl Fetcher {
             try_join4(connection.epoch_ends(&epochs), offsets(EARLIEST), offsets(LATEST), configs)
                 .await?;
         let configs = BTreeMap::from_iter(names.iter().copied().zip(configs));
-        for (at, entry) in new.iter().enumerate() {
+        let compare = async |(at, entry): (usize, &Entry)| {
             let (mirror, source) = &**entry;
             let reported = || {
                 let configs = configs[source.topic.name()].as_ref().map_err(|code| *code)?;
@@ -196,7 +199,8 @@ impl Fetcher {
                 Err(code) => Err(CopyError::Source(code)),
             });
             self.context.shard.world.yield_if_needed().await;
-        }
+        };
+        stream::iter(new.iter().enumerate()).for_each_concurrent(CONCURRENT_READS, compare).await;
         Ok(())
     }
 

@@ -27,6 +27,7 @@ const CONCURRENT_GROUPS: usize = 128;
 const LISTED_BYTES_MAX: usize = 20 << 20;
 const LISTED_OVERHEAD_BYTES: usize = 64;
 const OBSTACLES_MAX: usize = 100;
+const OFFSETS_TOPIC: &str = "__consumer_offsets";
 const PARTITIONS_PER_REQUEST: usize = 2_000;
 
 /// The high watermark of each verified mirror, with the leader epoch of the record before it.
@@ -89,7 +90,7 @@ pub(super) async fn sync(context: &LinkContext, pass: Pass) -> Result<Vec<Obstac
     );
     let _turn = lock.acquire(1).await;
     let (mut owned, mut obstacles) = (Vec::new(), Vec::new());
-    let mut result = list(context, pass, &mut owned).await;
+    let mut result = list(context, pass, &mut owned, &mut obstacles).await;
     let ends = &if owned.is_empty() { Ends::new() } else { verified_ends(context).await };
     let mut copies = stream::iter(&owned)
         .map(async |(id, it)| (id, copy(context, it, id, ends, pass).await))
@@ -113,22 +114,28 @@ async fn list(
     context: &LinkContext,
     pass: Pass,
     owned: &mut Vec<(String, SourceConnection)>,
+    obstacles: &mut Vec<Obstacle>,
 ) -> Result<(), LinkError> {
     let LinkContext { shard, link, source, .. } = context;
-    let (brokers, mut result, mut bytes) = (source.metadata(Some(&[])).await?.brokers, Ok(()), 0);
+    let found = source.metadata(Some(&[OFFSETS_TOPIC])).await?;
+    let (brokers, mut result, mut bytes) =
+        (&found.brokers, check_coordinators(context, &found, pass).await, 0);
     let list_one = async |address: &String| {
         let connection = source.shared(address).await?;
-        Ok::<_, LinkError>((
-            context.select(connection.groups().await?, &link.groups, "").await?,
-            connection,
-        ))
+        let [shares, others] =
+            connection.groups().await?.map(|it| context.select(it, &link.groups, ""));
+        let shares = if pass == Pass::Periodic { Vec::new() } else { shares.await? };
+        Ok::<_, LinkError>((shares, others.await?, connection))
     };
     let mut lists = stream::iter(brokers.values()).map(list_one).buffer_unordered(4);
     while let Some(listed) = lists.next().await {
-        let Ok((ids, connection)) = listed else {
+        let Ok((shares, ids, connection)) = listed else {
             result = result.and(listed.map(drop));
             continue;
         };
+        let reason = "its state is not copied, so let it finish its records on the source";
+        let shares = shares.iter().map(|id| obstacle(&format!("share group {id:?}"), &reason));
+        obstacles.extend(shares.take(OBSTACLES_MAX - obstacles.len()));
         for id in ids {
             shard.world.yield_if_needed().await;
             if pass != Pass::DryRun {
@@ -154,6 +161,44 @@ async fn list(
     result
 }
 
+/// No broker lists the groups of a partition of the offsets topic that has no leader.
+async fn check_coordinators(
+    context: &LinkContext,
+    found: &client::SourceMetadata,
+    pass: Pass,
+) -> Result<(), LinkError> {
+    let mut leaders = Vec::new();
+    match (found.topics.get(OFFSETS_TOPIC), found.brokers.values().next()) {
+        (Some(Ok(topic)), _) => leaders.extend(topic.partitions.iter().map(|it| it.leader)),
+        (Some(Err(ErrorCode::TopicAuthorizationFailed)), Some(address)) if pass == Pass::Final => {
+            // These ids have consecutive hash codes, so they cover up to 94 partitions.
+            let (connection, ids) = (
+                context.source.shared(address).await?,
+                Vec::from_iter(('!'..='~').map(String::from)),
+            );
+            for probed in
+                futures_util::future::join_all(ids.iter().map(|id| connection.coordinator_of(id)))
+                    .await
+            {
+                if !matches!(
+                    probed,
+                    Err(client::ClientError::Rejected {
+                        code: ErrorCode::GroupAuthorizationFailed,
+                        ..
+                    })
+                ) {
+                    leaders.push(probed.ok());
+                }
+            }
+        }
+        _ => {}
+    }
+    match leaders.iter().all(|it| it.is_some_and(|it| found.brokers.contains_key(&it))) {
+        true => Ok(()),
+        false => Err(LinkError::invalid("some of the source's groups have no group coordinator")),
+    }
+}
+
 async fn copy(
     context: &LinkContext,
     connection: &SourceConnection,
@@ -164,12 +209,15 @@ async fn copy(
     let (shard, committed) =
         (&context.shard, connection.group_offsets(group, pass == Pass::Final).await?);
     let (image, mut topics, mut count, mut result) = (shard.view.image(), Vec::new(), 0, Ok(()));
-    let commit = async |topics| {
-        groups::mirrored::commit(shard, group, topics).await.map_err(|code| match code {
-            ErrorCode::InvalidGroupId => GroupError::Unsupported("its id is not valid here"),
-            ErrorCode::GroupIdNotFound => GroupError::Unsupported("it is a share group here"),
-            code => GroupError::Local(code),
-        })
+    let mut is_left_behind = false;
+    let mut commit = async |topics| {
+        groups::mirrored::commit(shard, group, topics).await.map(|it| is_left_behind |= it).map_err(
+            |code| match code {
+                ErrorCode::InvalidGroupId => GroupError::Unsupported("its id is not valid here"),
+                ErrorCode::GroupIdNotFound => GroupError::Unsupported("it is a share group here"),
+                code => GroupError::Local(code),
+            },
+        )
     };
     for (topic, offsets) in committed {
         let known = image.topic_by_name(&topic);
@@ -218,6 +266,11 @@ async fn copy(
     }
     if !topics.is_empty() {
         commit(topics).await?;
+    }
+    if is_left_behind {
+        return Err(GroupError::Unsupported(
+            "it has committed lower offsets here; delete the group here to copy the source's",
+        ));
     }
     result
 }

@@ -34,6 +34,10 @@ const fn explain(stop: Stop) -> (PartitionState, &'static str) {
         Stop::Overtaken => {
             (PartitionState::Overtaken, "the source has deleted records that were not copied")
         }
+        Stop::Incomplete => (
+            PartitionState::Incomplete,
+            "a shorter retention has deleted records here that the source keeps",
+        ),
         Stop::Stale => (
             PartitionState::Stale,
             "the source was compacted while the mirror was behind for longer than delete.retention.ms, so tombstones may be missing",
@@ -230,7 +234,7 @@ pub(crate) async fn collect(shard: &Rc<Shard>, page: &mut Page) {
             ),
             (
                 "corelog_link_stopped_partitions",
-                "Those that are diverged, replaced, overtaken or stale.",
+                "Those that are diverged, replaced, overtaken, stale or incomplete.",
                 count(PartitionState::is_stopped),
             ),
             (

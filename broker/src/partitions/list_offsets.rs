@@ -106,6 +106,9 @@ pub(crate) async fn look_up(
         OffsetSpec::VerifiedEnd if !partition.is_verified_mirror(&shard) => {
             return Err(ErrorCode::OffsetNotAvailable);
         }
+        OffsetSpec::Latest if partition.withholds_end(&shard) => {
+            return Err(ErrorCode::OffsetNotAvailable);
+        }
         OffsetSpec::Latest | OffsetSpec::VerifiedEnd => {
             return Ok(OffsetAndTimestamp { epoch: partition.epoch_after(end), ..at(end) });
         }

@@ -52,6 +52,8 @@ pub(crate) struct SchemaIds {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Cursor {
     pub(crate) topic: TopicId,
+    /// In another leader epoch, the records before `offset` may have been replaced.
+    pub(crate) epoch: Option<protocol::LeaderEpoch>,
     pub(crate) offset: i64,
     /// When this was the end of the partition.
     pub(crate) at: Nanos,

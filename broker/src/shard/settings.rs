@@ -173,6 +173,7 @@ pub(crate) fn log_config(config: &TopicConfig) -> LogConfig {
                 delete_retention_ms: capped(config.delete_retention_ms),
             }
         }),
+        compaction_delay_ms: capped(config.compaction_delay_ms),
         ..LogConfig::default()
     }
 }

@@ -122,8 +122,13 @@ impl Admin {
             bytes_max,
             partition_bytes_max: bytes_max,
         };
-        let part =
-            FetchPart { topic: Rc::clone(&topic.topic), partition, offset, leader_epoch: -1 };
+        let part = FetchPart {
+            topic: Rc::clone(&topic.topic),
+            partition,
+            offset,
+            leader_epoch: -1,
+            last_fetched_epoch: -1,
+        };
         let mut parts = self.cluster.peer(leader).await?.fetch(limits, &[part]).await?;
         let part = parts.pop().flatten().ok_or_else(no_leader)?;
         check_topic_status(topic.name(), ApiStatus { error: part.error, message: None })?;

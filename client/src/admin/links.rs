@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use inspect::links::{
-    AlterLink, Lag, LinkAction, LinkStatus, LinksQuery, MirrorStatus, PartitionState,
+    AlterLink, Lag, LinkAction, LinkStatus, LinksQuery, MirrorStatus, Obstacle, PartitionState,
     PartitionStatus, SyncReport,
 };
 use runtime::Nanos;
@@ -31,6 +31,8 @@ struct QuietPeriod {
     since: Nanos,
     /// When the topics and groups were copied, after the period had lasted long enough.
     synced: Option<Nanos>,
+    /// The groups that were left out then.
+    obstacles: Vec<Obstacle>,
 }
 
 /// How to promote mirrors.
@@ -194,20 +196,20 @@ impl Admin {
         mut on_wait: impl FnMut(&str),
     ) -> Result<LinkStatus, ClientError> {
         let (world, topics) = (self.cluster.world(), &options.topics);
-        let before = if options.force {
+        let obstacles = if options.force {
             // Without these, the report has older figures and fewer obstacles.
             let stored = self.on_all_brokers(name, LinkAction::StoreProgress, STATUS_TIMEOUT);
             let (_optional, before) =
                 futures_lite::future::zip(stored, self.link(name, topics)).await;
             self.alter_link(name, LinkAction::FinishPromotion(topics.clone(), None)).await?;
-            before.unwrap_or_default()
+            before.unwrap_or_default().obstacles
         } else {
             self.precheck(name, options).await?;
             self.alter_link(name, LinkAction::BeginPromotion(topics.clone())).await?;
             let (began, mut quiet) = (world.now(), None);
             loop {
                 match self.try_promotion(name, options, &mut quiet).await {
-                    Ok(before) => break before,
+                    Ok(obstacles) => break obstacles,
                     Err(reason) if world.now().since(began) < options.timeout => on_wait(&reason),
                     Err(reason) => {
                         return Err(ClientError::Rejected {
@@ -226,7 +228,7 @@ impl Admin {
                 .as_ref()
                 .is_ok_and(|it| it.topics.iter().all(|it| it.state == PartitionState::Promoted));
             if is_final || world.now() > deadline {
-                return Ok(LinkStatus { obstacles: before.obstacles, ..link? });
+                return Ok(LinkStatus { obstacles, ..link? });
             }
             world.sleep(POLL_INTERVAL).await;
         }
@@ -274,20 +276,24 @@ impl Admin {
         Ok(())
     }
 
-    /// Takes the next step. Returns the state just before the promotion, or what it waits for.
+    /// Takes the next step. Returns what the promotion has left out, or what it waits for.
     async fn try_promotion(
         &self,
         name: &str,
         options: &PromotionOptions,
         quiet: &mut Option<QuietPeriod>,
-    ) -> Result<LinkStatus, String> {
+    ) -> Result<Vec<Obstacle>, String> {
         let (world, text) = (self.cluster.world(), |error: ClientError| error.to_string());
         let (requested, link) =
             (world.now(), self.link(name, &options.topics).await.map_err(text)?);
         let ends = complete_ends(&link)?;
         quiet.take_if(|it| it.ends != ends);
-        let quiet =
-            quiet.get_or_insert_with(|| QuietPeriod { ends, since: world.now(), synced: None });
+        let quiet = quiet.get_or_insert_with(|| QuietPeriod {
+            ends,
+            since: world.now(),
+            synced: None,
+            obstacles: Vec::new(),
+        });
         if !quiet.ends.is_empty() && world.now().since(quiet.since) < options.quiet_period {
             return Err(format!(
                 "the source must receive no records for {:?}",
@@ -297,9 +303,13 @@ impl Admin {
         let unconfirmed = "the source must confirm its end offsets";
         let Some(synced) = quiet.synced.filter(|it| requested.since(*it) < SYNC_AGE_MAX) else {
             self.sync_topics(name, &options.topics).await?;
-            for action in [LinkAction::SyncGroups, LinkAction::StoreProgress] {
-                self.on_all_brokers(name, action, SYNC_TIMEOUT).await.map_err(text)?;
-            }
+            quiet.obstacles = self
+                .on_all_brokers(name, LinkAction::SyncGroups, SYNC_TIMEOUT)
+                .await
+                .map_err(text)?;
+            self.on_all_brokers(name, LinkAction::StoreProgress, SYNC_TIMEOUT)
+                .await
+                .map_err(text)?;
             quiet.synced = Some(world.now());
             return Err(unconfirmed.to_owned());
         };
@@ -312,7 +322,7 @@ impl Admin {
         }
         let finish =
             LinkAction::FinishPromotion(options.topics.clone(), Some(quiet.ends.len() as u32));
-        self.alter_link(name, finish).await.map(|_| link).map_err(text)
+        self.alter_link(name, finish).await.map(|_| quiet.obstacles.clone()).map_err(text)
     }
 
     async fn on_all_brokers(
@@ -320,9 +330,13 @@ impl Admin {
         name: &str,
         action: LinkAction,
         timeout: Duration,
-    ) -> Result<(), ClientError> {
+    ) -> Result<Vec<Obstacle>, ClientError> {
         let results =
             self.inspect_all(&AlterLink { name: name.to_owned(), action }, timeout).await?;
-        results.into_iter().try_for_each(|it| it.1.map(drop))
+        let mut obstacles = std::collections::BTreeSet::new();
+        for (_, report) in results {
+            obstacles.extend(report?.obstacles);
+        }
+        Ok(obstacles.into_iter().collect())
     }
 }

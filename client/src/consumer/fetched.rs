@@ -120,6 +120,8 @@ pub(crate) struct ParsedRecords {
     pub(crate) bytes: usize,
     /// The offset after the last whole batch; `None` without a whole batch.
     pub(crate) next: Option<i64>,
+    /// The leader epoch of that batch.
+    pub(crate) last_epoch: Option<i32>,
     /// Whether even the first batch was truncated by the fetch size.
     pub(crate) is_truncated: bool,
 }
@@ -136,14 +138,14 @@ pub(crate) fn parse(
     let mut filter = AbortedFilter::new(aborted);
     let mut batches = Vec::new();
     let mut bytes = 0;
-    let mut next = None;
+    let (mut next, mut last_epoch) = (None, None);
     let mut rest: &[u8] = records;
     while let Some(length) = whole_batch_bytes(rest)? {
         let (first, behind) = rest.split_at(length);
         rest = behind;
         let checked = RawBatch(first).check().map_err(|error| error.to_string())?;
         let end = checked.header().base_offset() + i64::from(checked.offset_count());
-        next = Some(end);
+        (next, last_epoch) = (Some(end), Some(checked.header().leader_epoch()));
         if filter.is_aborted(&checked) || end <= from || checked.is_control() {
             continue;
         }
@@ -154,7 +156,7 @@ pub(crate) fn parse(
     let is_truncated = next.is_none() && !rest.is_empty();
     let visible = Fetched { topic: Rc::clone(topic), partition, batches, from };
     let fetched = Some(visible).filter(|fetched| !fetched.batches.is_empty());
-    Ok(ParsedRecords { fetched, bytes, next, is_truncated })
+    Ok(ParsedRecords { fetched, bytes, next, last_epoch, is_truncated })
 }
 
 /// Finds the first visible record at or after `from`, and breaks with its timestamp. Otherwise

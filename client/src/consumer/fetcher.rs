@@ -10,7 +10,7 @@ use runtime::{Nanos, TaskClass};
 
 use super::fetched;
 use super::position::{FetchFailure, FetchOutcome, Generation, NextRequest, PartId, Seek};
-use super::{AssignedPartition, Shared, wire_bytes};
+use super::{AssignedPartition, LastBatch, Shared, wire_bytes};
 use crate::OutOfRange;
 use crate::call::{
     EARLIEST, FetchLimits, FetchPart, FetchedPart, LATEST, OffsetPart, OffsetResult,
@@ -249,9 +249,30 @@ impl Shared {
             match fetched {
                 None => self.fail(*id, *generation, ErrorCode::NetworkException),
                 Some(part) if part.error.is_error() => self.fail(*id, *generation, part.error),
+                Some(FetchedPart { truncated_at: Some(end), .. }) => {
+                    self.rewind(*id, *generation, requested, end);
+                }
                 Some(part) => self.handle_partition(*id, *generation, requested, &part),
             }
         }
+    }
+
+    /// Goes back to `end`, from where the log has other records than were fetched.
+    fn rewind(&self, id: PartId, generation: Generation, requested: &FetchPart, end: i64) {
+        let Some(offset) = self.positions.borrow_mut().truncated(id, generation, end) else {
+            return;
+        };
+        let (topic, partition) = (requested.topic.name.to_string(), requested.partition);
+        if self.config.out_of_range == OutOfRange::Fail {
+            return self.report_error(ConsumeError::OutOfRange { topic, partition, offset });
+        }
+        tracing::warn!(
+            topic,
+            partition,
+            offset,
+            end,
+            "the log was truncated below the position; continuing at the truncation"
+        );
     }
 
     fn handle_partition(
@@ -281,6 +302,16 @@ impl Shared {
             let bytes_max = &mut parts[id.0].bytes_max;
             *bytes_max = bytes_max.saturating_mul(2).min(i32::MAX / 2);
         }
+        let confirmed_in = requested.leader_epoch;
+        let last = parsed.next.zip(parsed.last_epoch).map(|(next, epoch)| LastBatch {
+            generation,
+            next,
+            epoch,
+            confirmed_in,
+        });
+        let before =
+            self.parts.borrow()[id.0].last_batch.map(|it| LastBatch { confirmed_in, ..it });
+        self.parts.borrow_mut()[id.0].last_batch = last.or(before);
         let arrival = FetchOutcome {
             data: parsed.fetched.map(|fetched| (fetched, parsed.bytes)),
             next: parsed.next.unwrap_or(requested.offset).max(requested.offset),
@@ -347,7 +378,13 @@ impl BrokerRequest {
             NextRequest::Fetch { offset, generation } => {
                 let known = view.partition(partition);
                 let leader_epoch = known.map_or(-1, |known| known.leader_epoch);
-                let fetch = FetchPart { topic, partition, offset, leader_epoch };
+                let unconfirmed = part.last_batch.filter(|it| {
+                    (it.generation, it.next) == (generation, offset)
+                        && it.confirmed_in != leader_epoch
+                });
+                let last_fetched_epoch = unconfirmed.map_or(-1, |it| it.epoch);
+                let fetch =
+                    FetchPart { topic, partition, offset, leader_epoch, last_fetched_epoch };
                 self.fetches.push((id, generation, fetch));
             }
         }

@@ -22,7 +22,8 @@ pub enum Seek {
 }
 
 /// What a consumer does when its fetch offset is out of range or its topic was recreated, like
-/// Kafka's `auto.offset.reset`.
+/// Kafka's `auto.offset.reset`. After a log truncation (KIP-320), a consumer that uses the Kafka
+/// protocol continues where the log was truncated, unless this is [`Self::Fail`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum OutOfRange {
     /// Reset to the log start offset.
@@ -297,6 +298,21 @@ impl<T> Positions<T> {
             OutOfRange::Fail => FetchState::Halted,
         };
         Some(offset)
+    }
+
+    /// Records that the log was truncated at `end`. Returns the position if it was beyond that.
+    pub(crate) fn truncated(
+        &mut self,
+        id: PartId,
+        generation: Generation,
+        end: i64,
+    ) -> Option<i64> {
+        let consumed = self.current(id, generation)?.consumed.unwrap_or(end);
+        self.reset(id, Seek::Offset(consumed.min(end)));
+        if consumed > end && self.out_of_range == OutOfRange::Fail {
+            self.parts[id.0].state = FetchState::Halted;
+        }
+        (consumed > end).then_some(consumed)
     }
 
     /// Removes the next buffered data, taking partitions in round-robin order.

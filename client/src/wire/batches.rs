@@ -78,8 +78,13 @@ impl BatchConnection {
         positions: impl Iterator<Item = (i32, i64)>,
     ) -> Result<Vec<Bytes>, ClientError> {
         let topic = || Rc::clone(&self.topic);
-        let part =
-            |(partition, offset)| FetchPart { topic: topic(), partition, offset, leader_epoch: -1 };
+        let part = |(partition, offset)| FetchPart {
+            topic: topic(),
+            partition,
+            offset,
+            leader_epoch: -1,
+            last_fetched_epoch: -1,
+        };
         let results = self.peer.fetch(limits, &positions.map(part).collect::<Vec<_>>()).await?;
         let records = |it: FetchedPart| check(it.error, None).map(|()| it.records);
         results.into_iter().map(|it| it.map_or(Ok(Bytes::new()), records)).collect()

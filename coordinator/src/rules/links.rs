@@ -178,18 +178,7 @@ impl Draft<'_> {
             (Some(topic), None) => self.check_adoption(topic, source, adopt).map(|()| topic.id)?,
             (None, _) => self.id_of_new_mirror(name, source)?,
         };
-        let mut mirror = known.clone().unwrap_or_else(|| Mirror {
-            link: name.to_owned(),
-            source_id: source.id,
-            state: link.state,
-            since_ms: self.now_ms,
-            overrides: link
-                .configs
-                .keys()
-                .filter(|it| COPIED_CONFIGS.contains(&it.as_str()))
-                .cloned()
-                .collect(),
-        });
+        let mut mirror = known.clone().unwrap_or_else(|| Mirror::new(name, link, self.now_ms));
         mirror.source_id = source.id;
         let before = local.as_ref().map(|it| it.configs.clone()).unwrap_or_default();
         let mut configs = before.clone();
@@ -216,6 +205,9 @@ impl Draft<'_> {
             Err(error) if known.is_some() => (before.clone(), Err(error)),
             checked => (checked?, Ok(())),
         };
+        if let Some(topic) = &local {
+            self.note_delete_retention(topic, &configs, &mut mirror);
+        }
         let missing = (source.partitions as usize).saturating_sub(self.partition_count_of(id));
         let mut assignments = Vec::new();
         if missing > 0 {
@@ -285,6 +277,7 @@ impl Draft<'_> {
         ];
         let mut longer = ConfigMap::new();
         for (key, own, other) in limits.into_iter().filter(|_| ours.cleanup.delete) {
+            mirror.had_shorter_retention |= own.unwrap_or(u64::MAX) < other.unwrap_or(u64::MAX);
             if own.unwrap_or(u64::MAX) > other.unwrap_or(u64::MAX) {
                 longer.insert(key.to_owned(), own.map_or_else(|| "-1".into(), |it| it.to_string()));
             }
@@ -300,6 +293,20 @@ impl Draft<'_> {
             ));
         }
         Ok(longer)
+    }
+
+    fn note_delete_retention(&self, topic: &Topic, configs: &ConfigMap, mirror: &mut Mirror) {
+        let value = |it: &ConfigMap| it.get("delete.retention.ms")?.parse::<i64>().ok();
+        let Some(before) = value(&topic.configs).filter(|it| Some(*it) < value(configs)) else {
+            return;
+        };
+        let states = topic.indexed().filter_map(|(index, _)| {
+            self.image.links().partition(TopicPartition { topic: topic.id, index })
+        });
+        let caught_up_ms = states.map(|it| it.progress.caught_up_ms).min();
+        let earlier = mirror.raised_delete_retention.filter(|it| caught_up_ms < Some(it.0));
+        mirror.raised_delete_retention =
+            Some((self.now_ms, earlier.map_or(before, |it| it.1.min(before))));
     }
 
     fn replication_factor_of(&self, link: &Link, source: &SourceTopic) -> usize {

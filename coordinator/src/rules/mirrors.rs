@@ -100,6 +100,15 @@ impl Draft<'_> {
                 state.progress = progress;
             }
             MirrorEvent::Promoted(promotion) => {
+                let mirror =
+                    self.image.links().mirror(id.topic).filter(|it| it.state.is_promoted());
+                if let Some((mirror, offset)) = mirror.zip(promotion.end) {
+                    state.add_rewind(Rewind {
+                        offset,
+                        at_ms: mirror.since_ms,
+                        epoch: promotion.epoch,
+                    });
+                }
                 state.promotion = state.promotion.and(Some(promotion));
             }
             _ if state.promotion.is_some() => return,
@@ -268,7 +277,7 @@ impl Draft<'_> {
                 let end = divergence.filter(|it| it.can_truncate).map(|it| it.offset);
                 end.filter(|end| remote.as_ref().is_none_or(|it| it.next() <= *end))
             }
-            Some(Stop::Overtaken | Stop::Stale) => None,
+            Some(Stop::Overtaken | Stop::Stale | Stop::Incomplete) => None,
             Some(Stop::Replaced) | None => return,
         };
         state.truncation = Some(Truncation {

@@ -143,7 +143,10 @@ impl Draft<'_> {
         first: usize,
         assignments: Vec<Vec<BrokerId>>,
     ) {
-        self.create_partitions_in(LeaderEpoch::ZERO, topic, first, assignments);
+        // The former source of a promoted topic may add the same partitions, in epoch 0.
+        let promoted = self.image.links().mirror(topic).and(self.image.topic(topic));
+        let epoch = promoted.and_then(|it| it.partitions.iter().map(|it| it.leader_epoch).max());
+        self.create_partitions_in(epoch.unwrap_or_default(), topic, first, assignments);
     }
 
     /// Like [`Self::create_partitions`], with another first leader epoch.

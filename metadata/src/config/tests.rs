@@ -322,6 +322,7 @@ fn a_topic_resolves_to_kafkas_defaults() {
         delete_retention_ms: 86_400_000,
         min_cleanable_dirty_ratio: 0.5,
         min_compaction_lag_ms: 0,
+        compaction_delay_ms: 0,
         max_compaction_lag_ms: i64::MAX.unsigned_abs(),
         leader_throttled: ThrottledReplicas::Listed(vec![]),
         follower_throttled: ThrottledReplicas::Listed(vec![]),

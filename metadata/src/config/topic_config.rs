@@ -53,6 +53,9 @@ pub struct TopicConfig {
     pub min_cleanable_dirty_ratio: f64,
     /// The minimum time for which a record stays uncompacted.
     pub min_compaction_lag_ms: u64,
+    /// For how long a sealed segment is not compacted, whatever its timestamps are. Only a mirror
+    /// has such a delay.
+    pub compaction_delay_ms: u64,
     /// The maximum time for which a record stays uncompacted.
     pub max_compaction_lag_ms: u64,
     /// The replicas that, as leaders, throttle replication to out-of-sync followers.
@@ -159,6 +162,7 @@ impl TopicConfig {
             delete_retention_ms: values.get("delete.retention.ms"),
             min_cleanable_dirty_ratio: values.get("min.cleanable.dirty.ratio"),
             min_compaction_lag_ms: values.get("min.compaction.lag.ms"),
+            compaction_delay_ms: 0,
             max_compaction_lag_ms: values.get("max.compaction.lag.ms"),
             leader_throttled: values
                 .text("leader.replication.throttled.replicas", ThrottledReplicas::parse),

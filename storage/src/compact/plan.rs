@@ -55,8 +55,7 @@ pub(crate) fn assess(
     let from = state.cleaned.max(state.log_start);
     let mut backlog =
         CompactionBacklog { from, until: from, clean_bytes: 0, dirty_bytes: 0, overdue: false };
-    let sealed = state.segments.len().saturating_sub(1);
-    for segment in state.segments.iter().take(sealed) {
+    for (segment, next) in state.segments.iter().zip(state.segments.iter().skip(1)) {
         if segment.end <= from {
             backlog.clean_bytes += u64::from(segment.length);
             continue;
@@ -66,7 +65,8 @@ pub(crate) fn assess(
             if segment.max_timestamp >= 0 { segment.max_timestamp } else { segment.created_ms };
         let too_recent =
             settings.lag_min_ms > 0 && now_ms.saturating_sub(newest) < settings.lag_min_ms;
-        if segment.end > settled || too_recent {
+        let is_delayed = config.compaction_delay_ms > now_ms.saturating_sub(next.created_ms).max(0);
+        if segment.end > settled || too_recent || is_delayed {
             break;
         }
         if backlog.dirty_bytes == 0 {

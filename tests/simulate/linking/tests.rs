@@ -395,3 +395,60 @@ fn a_planned_promotion_does_not_take_a_throttled_link_for_a_quiet_source() {
         assert_eq!(new.read("t").await, Vec::from_iter(0..12));
     });
 }
+
+#[test]
+fn a_forced_promotion_moves_every_group_into_the_log() {
+    play(&[], async |old, new| {
+        old.commit("behind", 2).await;
+        old.admin.delete_records("t", 0, Some(5)).await.unwrap();
+        new.commit("ahead", 15).await;
+        old.world.sleep(15 * SECOND).await;
+        lose_tail(old, new).await;
+        assert_eq!((new.committed("behind").await, new.committed("ahead").await), (5, 10));
+    });
+}
+
+#[test]
+fn a_running_consumer_reads_the_records_that_replace_the_lost_ones() {
+    play(&[], async |old, new| {
+        let cluster = connect_to(&old.world, ClusterConfig::kafka(&old.bootstrap)).await;
+        let consumer = Consumer::new(&cluster, ConsumerConfig::default());
+        consumer.assign("t", 0, Seek::Earliest).await.unwrap();
+        let read = async || {
+            let mut values = Vec::new();
+            while let Some(fetched) = consumer.poll(3 * SECOND).await.unwrap() {
+                values.extend(fetched.records().map(|it| it.value.unwrap()[7]));
+            }
+            values
+        };
+        lose_tail(old, new).await;
+        assert_eq!(read().await, Vec::from_iter(0..15));
+        old.link_to(new).await;
+        old.check_stop(PartitionState::Diverged, 0..15, 10).await;
+        assert_eq!(read().await, Vec::from_iter(20..30));
+    });
+}
+
+#[test]
+fn a_failback_copies_again_what_a_shorter_retention_has_deleted() {
+    play(&[], async |old, new| {
+        new.promote(true).await;
+        new.set("retention.ms", "-1").await;
+        old.admin.delete_records("t", 0, Some(5)).await.unwrap();
+        old.link_to(new).await;
+        old.check_stop(PartitionState::Incomplete, 5..10, 5).await;
+        old.check_equal(new).await;
+    });
+}
+
+#[test]
+fn a_compacted_mirror_has_no_end_offset_during_its_promotion() {
+    play(&[("cleanup.policy", "compact")], async |_, new| {
+        new.alter(LinkAction::BeginPromotion(Vec::new())).await;
+        new.until_caught_up().await;
+        let end = async || new.admin.list_offset("t", 0, OffsetQuery::Latest).await.ok()?.offset;
+        assert_eq!(end().await, None);
+        new.promote(false).await;
+        assert_eq!(end().await, Some(10));
+    });
+}

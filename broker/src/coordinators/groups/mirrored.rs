@@ -27,17 +27,25 @@ pub(super) fn unknown_group_code(shard: &Shard, code: ErrorCode) -> ErrorCode {
     if may_be_moved { ErrorCode::UnknownMemberId } else { code }
 }
 
-/// Whether a promotion is about to copy the source's last value of the offset `found`.
-pub(super) fn awaits_last_copy(
+/// Whether a promotion is about to copy the source's last value of the offset `found`, or has yet
+/// to store the bounds that [`rewound`] applies to it.
+pub(super) fn awaits_promotion(
     image: &Image,
     topic: &str,
+    index: i32,
     found: Option<&OffsetAndMetadata>,
 ) -> bool {
-    let mirror = || image.links().mirror(image.topic_id(topic)?);
-    image.links().has_mirrors()
-        && mirror().is_some_and(|it| {
-            it.state == MirrorState::Promoting && !found.is_some_and(|found| found.is_local(it))
-        })
+    state_of(image, topic, index).is_some_and(|(mirror, it)| match &it.promotion {
+        Some(promotion) => {
+            promotion.end.is_none()
+                && !it.is_draining
+                && image.links().all().contains_key(&mirror.link)
+        }
+        None => {
+            mirror.state == MirrorState::Promoting
+                && !found.is_some_and(|found| found.is_local(mirror))
+        }
+    })
 }
 
 fn state_of<'a>(
@@ -50,18 +58,22 @@ fn state_of<'a>(
     links.mirror(id.topic).zip(links.partition(id))
 }
 
-/// The offset `found` as clients get it: not beyond the records that a later resync has replaced.
+/// The offset `found` as clients get it: not beyond the records that a later resync or promotion
+/// has replaced, and not below the log start offset at a later promotion. The source deletes
+/// records sooner than a link copies commits, and a reset would skip all the others.
 pub(super) fn rewound(
     image: &Image,
     topic: &str,
     index: i32,
     found: &OffsetAndMetadata,
 ) -> OffsetAndMetadata {
-    let limit = state_of(image, topic, index)
-        .and_then(|(_, it)| it.position_max(|it| it.at_ms >= found.commit_ms));
-    match limit.filter(|it| *it < found.offset) {
-        Some(offset) => OffsetAndMetadata { offset, leader_epoch: -1, ..found.clone() },
-        None => found.clone(),
+    let Some((mirror, state)) = state_of(image, topic, index) else { return found.clone() };
+    let most = state.position_max(|it| it.at_ms >= found.commit_ms).unwrap_or(i64::MAX);
+    let is_earlier = found.offset >= 0 && (found.is_mirrored || found.commit_ms < mirror.since_ms);
+    let least = state.promotion.as_ref().filter(|_| is_earlier).map_or(i64::MIN, |it| it.start);
+    match found.offset.min(most).max(least) {
+        offset if offset == found.offset => found.clone(),
+        offset => OffsetAndMetadata { offset, leader_epoch: -1, ..found.clone() },
     }
 }
 
@@ -81,12 +93,14 @@ pub(super) fn unrenewed_ms(
 }
 
 /// Leaves the offsets that have changed or are due for renewal, and that no client has committed.
-fn retain_due(shard: &Shard, known: &Offsets, topic: &mut TopicOffsets) {
+/// Returns whether a client has committed a lower one.
+fn retain_due(shard: &Shard, known: &Offsets, topic: &mut TopicOffsets) -> bool {
     let image = shard.view.image();
     let Some(mirror) =
         image.links().read_only(topic.topic_id).filter(|_| image.topic(topic.topic_id).is_some())
     else {
-        return topic.partitions.clear();
+        topic.partitions.clear();
+        return false;
     };
     let pending = BTreeSet::from_iter(
         known.pending_partitions().filter(|it| *it.0 == *topic.topic).map(|it| it.1),
@@ -95,8 +109,10 @@ fn retain_due(shard: &Shard, known: &Offsets, topic: &mut TopicOffsets) {
         .world
         .wall_ms()
         .saturating_sub((shard.groups.settings.retention / 8).as_millis() as i64);
+    let mut is_behind = false;
     topic.partitions.retain(|(index, offset, epoch, metadata)| {
         let found = known.get(&topic.topic, *index).filter(|it| !it.is_stale(Some(topic.topic_id)));
+        is_behind |= found.is_some_and(|it| it.is_local(mirror) && it.offset < *offset);
         !pending.contains(index)
             && found.map(|it| rewound(&image, &topic.topic, *index, it)).is_none_or(|it| {
                 let is_same =
@@ -105,9 +121,11 @@ fn retain_due(shard: &Shard, known: &Offsets, topic: &mut TopicOffsets) {
                     && (!is_same || it.commit_ms < renewed_ms)
             })
     });
+    is_behind
 }
 
-/// Commits the copied offsets of a group, whether or not it has members here.
+/// Commits the copied offsets of a group, whether or not it has members here. Returns whether a
+/// lower offset stays because a client has committed it.
 ///
 /// # Errors
 /// This broker does not coordinate the group, a limit is reached, or the write fails.
@@ -115,20 +133,21 @@ pub(crate) async fn commit(
     shard: &Rc<Shard>,
     id: &str,
     mut topics: Vec<TopicOffsets>,
-) -> Result<(), ErrorCode> {
+) -> Result<bool, ErrorCode> {
     let group = id.to_owned();
     with_coordinator(shard, id, move |shard, context: Rc<GroupPartition>| async move {
+        let mut is_behind = false;
         for _ in 0..ATTEMPTS {
             context.check_serving()?;
             let is_committing = {
                 let (groups, none) = (context.machine.groups.borrow(), Offsets::default());
                 let known = groups.get(group.as_str()).map_or(&none, |it| &it.offsets);
-                topics.iter_mut().for_each(|it| retain_due(&shard, known, it));
+                topics.iter_mut().for_each(|it| is_behind |= retain_due(&shard, known, it));
                 known.is_committing()
             };
             topics.retain(|it| !it.partitions.is_empty());
             if topics.is_empty() {
-                return Ok(());
+                return Ok(is_behind);
             }
             if !is_committing {
                 let commit = CommitOffsets {
@@ -141,8 +160,13 @@ pub(crate) async fn commit(
                     transaction: None,
                     topics,
                 };
-                let Some((done, _)) = queue(&shard, &context, commit, true)? else { return Ok(()) };
-                return done.await.map_err(|_closed| ErrorCode::NotCoordinator)?;
+                let Some((done, _)) = queue(&shard, &context, commit, true)? else {
+                    return Ok(is_behind);
+                };
+                return done
+                    .await
+                    .map_err(|_closed| ErrorCode::NotCoordinator)?
+                    .map(|()| is_behind);
             }
             shard.world.sleep(RETRY_BACKOFF).await;
         }

@@ -306,7 +306,8 @@ pub(crate) async fn fetch(
             unstable.map(|(topic, index)| (&**topic, *index)).collect();
         let to_entry = |topic: &str, index: i32, found: Option<&OffsetAndMetadata>| {
             if unstable.contains(&(topic, index))
-                || fetch.require_stable && super::mirrored::awaits_last_copy(&image, topic, found)
+                || fetch.require_stable
+                    && super::mirrored::awaits_promotion(&image, topic, index, found)
             {
                 return (index, Err(ErrorCode::UnstableOffsetCommit));
             }

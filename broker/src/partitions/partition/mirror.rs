@@ -20,7 +20,7 @@ use crate::shard::Shard;
 
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// Twice the longest interval at which a link copies configs.
-const COMPACTION_LAG_MS_MIN: u64 = 60_000;
+const COMPACTION_DELAY_MS: u64 = 60_000;
 
 /// The configs of a read-only mirror arrive later than its records, so applying them at once could
 /// delete what the source keeps. Its log start offset follows the source's instead.
@@ -28,8 +28,8 @@ pub(crate) fn mirror_config(mut config: TopicConfig, mirror: &Mirror) -> TopicCo
     if !mirror.has_own_retention() {
         (config.retention_ms, config.retention_bytes) = (None, None);
     }
-    if !mirror.is_overridden("min.compaction.lag.ms") {
-        config.min_compaction_lag_ms = config.min_compaction_lag_ms.max(COMPACTION_LAG_MS_MIN);
+    if !mirror.is_overridden("cleanup.policy") {
+        config.compaction_delay_ms = COMPACTION_DELAY_MS;
     }
     config
 }
@@ -77,6 +77,10 @@ pub(crate) struct MirrorLeader {
     pub(crate) missing_since: Cell<Option<Nanos>>,
     /// During a promotion, the source's log end offset, which can be above its high watermark.
     pub(crate) source_log_end: Cell<Option<i64>>,
+    /// The log's last batch, once it has been appended or read.
+    pub(crate) last_batch: Cell<Option<protocol::batch::BatchHeader>>,
+    /// The source's log start offset when the first batch was copied, which may begin below it.
+    pub(crate) first_start: Cell<i64>,
 }
 
 impl Partition {
@@ -105,6 +109,17 @@ impl Partition {
                 .borrow()
                 .verified()
                 .is_none_or(|it| it.end > self.log.log_end_offset().get())
+    }
+
+    /// Whether the end offset is withheld until a promotion is complete. Kafka Streams restores its
+    /// state up to that offset, and would miss the updates that are copied later. The schema
+    /// registry keeps reading.
+    pub(crate) fn withholds_end(&self, shard: &Shard) -> bool {
+        self.mirror().is_some() && self.config().cleanup.compact && {
+            let image = shard.view.image();
+            image.links().mirror(self.id.topic).is_some_and(|it| it.state == MirrorState::Promoting)
+                && image.topic_id("_schemas") != Some(self.id.topic)
+        }
     }
 
     /// The leader epoch for a consumer that starts at `offset`, or -1. Clients ignore offsets with
@@ -238,7 +253,7 @@ impl Shard {
         let Some(state) = image.links().partition(id) else { return false };
         let begun = log.leader_epoch().unwrap_or_default();
         let is_ignored = mutation::on(Bug::MirrorTruncationMissed)
-            && !assignment.in_sync.contains(&self.node.broker_id);
+            && assignment.leader != Some(self.node.broker_id);
         let due = state
             .truncation
             .filter(|it| begun < it.epoch && it.epoch <= assignment.leader_epoch && !is_ignored);

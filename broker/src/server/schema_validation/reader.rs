@@ -36,11 +36,15 @@ pub(super) async fn read(shard: &Rc<Shard>) -> Result<Subjects, ErrorCode> {
         state.cursor.set(None);
         return Ok(Subjects::default());
     };
+    let epoch = shard.view.image().partition(id.topic, id.index).map(|it| it.leader_epoch);
     let offset_at = |timestamp| timed(shard, offset_from_leader(shard, id, timestamp, true));
     let end = offset_at(LATEST).await?;
     let now = shard.world.now();
-    let is_valid =
-        |it: &Cursor| it.topic == id.topic && it.offset <= end && now.since(it.at) < PAUSE_MAX;
+    let is_valid = |it: &Cursor| {
+        (it.topic, it.epoch) == (id.topic, epoch)
+            && it.offset <= end
+            && now.since(it.at) < PAUSE_MAX
+    };
     let (mut subjects, mut offset) = match state.cursor.get().filter(is_valid) {
         Some(cursor) => (Subjects::clone(&state.subjects.borrow()), cursor.offset),
         None => (Subjects::default(), offset_at(EARLIEST).await?),
@@ -67,7 +71,7 @@ pub(super) async fn read(shard: &Rc<Shard>) -> Result<Subjects, ErrorCode> {
             _ => return Err(ErrorCode::OffsetNotAvailable),
         };
     }
-    state.cursor.set(Some(Cursor { topic: id.topic, offset, at: now }));
+    state.cursor.set(Some(Cursor { topic: id.topic, epoch, offset, at: now }));
     Ok(subjects)
 }
 

@@ -19,6 +19,8 @@ use crate::view::TopicRef;
 /// The first API versions that identify topics by id.
 pub(super) const PRODUCE_BY_ID: i16 = 13;
 const FETCH_BY_ID: i16 = 13;
+/// The first Fetch version with `last_fetched_epoch`.
+const FETCH_WITH_LAST_EPOCH: i16 = 12;
 
 /// The last Produce version that does not add partitions to a transaction implicitly (KIP-890).
 const PRODUCE_TRANSACTION_V1_MAX: i16 = 11;
@@ -157,6 +159,11 @@ impl KafkaConnection {
                     partition: part.partition,
                     current_leader_epoch: part.leader_epoch,
                     fetch_offset: part.offset,
+                    last_fetched_epoch: if version.number >= FETCH_WITH_LAST_EPOCH {
+                        part.last_fetched_epoch
+                    } else {
+                        -1
+                    },
                     partition_max_bytes: limits.partition_bytes_max,
                     ..Default::default()
                 }

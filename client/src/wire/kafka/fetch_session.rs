@@ -21,8 +21,8 @@ const SESSIONLESS_EPOCH: i32 = -1;
 
 /// A partition of the session.
 struct SessionPartition {
-    /// The fetch offset, leader epoch and size limit that the broker has.
-    parameters: (i64, i32, i32),
+    /// The fetch offset, leader epoch, last fetched epoch and size limit that the broker has.
+    parameters: (i64, i32, i32, i32),
     /// The last high watermark and last stable offset that the broker has returned.
     ends: Option<(i64, i64)>,
     /// The position in the current fetch.
@@ -117,8 +117,10 @@ impl FetchSession<'_> {
             let new = || SessionTopic { topic: Rc::clone(topic), partitions: BTreeMap::new() };
             let known = topics.entry(key(*by_id, topic.id, &topic.name)).or_insert_with(new);
             for part in run {
-                let parameters = (part.offset, part.leader_epoch, bytes_max);
-                let new = SessionPartition { parameters: (-1, -1, -1), ends: None, position: None };
+                let parameters =
+                    (part.offset, part.leader_epoch, part.last_fetched_epoch, bytes_max);
+                let new =
+                    SessionPartition { parameters: (-1, -1, -1, -1), ends: None, position: None };
                 let it = known.partitions.entry(part.partition).or_insert(new);
                 if std::mem::replace(&mut it.parameters, parameters) != parameters {
                     listed.push(position);
@@ -169,6 +171,7 @@ impl FetchSession<'_> {
                 outcomes[position] = Some(FetchedPart {
                     error: result.error_code,
                     log_start: result.log_start_offset,
+                    truncated_at: Some(result.diverging_epoch.end_offset).filter(|it| *it >= 0),
                     readable_end: readable_end(ends),
                     aborted: aborted.collect(),
                     records: frame.slice_ref(result.records.unwrap_or_default()),
@@ -184,6 +187,7 @@ impl FetchSession<'_> {
                 outcomes[position] = Some(FetchedPart {
                     error: ErrorCode::None,
                     log_start: -1,
+                    truncated_at: None,
                     readable_end: readable_end(ends),
                     aborted: Vec::new(),
                     records: Bytes::new(),

@@ -21,6 +21,7 @@ use runtime::World;
 
 use super::{KafkaConnection, Reply, check_error_code, version_of};
 use crate::call::{FetchPart, FetchedPart, OffsetPart, TopicSelection};
+use crate::wire::transactions::{KeyType, find_coordinator};
 use crate::{
     Broker, ClientError, Cluster, ClusterConfig, ClusterView, Credentials, FetchLimits, Isolation,
     SaslMechanism, Secret, TopicView, Trust,
@@ -222,6 +223,7 @@ impl SourceConnection {
             partition: it.index,
             offset,
             leader_epoch: it.leader_epoch,
+            last_fetched_epoch: -1,
         });
         let found = self.0.fetch(limits, &Vec::from_iter(parts)).await?;
         if found.iter().all(Option::is_none) {
@@ -318,10 +320,18 @@ impl SourceConnection {
         self.0.list_acls_up_to(&AclFilter::default(), 2 * RESPONSE_BYTES_MAX).await
     }
 
-    /// Lists the groups that this broker coordinates, except share groups.
-    pub async fn groups(&self) -> Result<Vec<String>, ClientError> {
-        let listed = self.0.list_groups().await?.into_iter();
-        Ok(listed.filter(|it| it.protocol_type != "share").map(|it| it.id).collect())
+    /// Lists the groups that this broker coordinates: first the share groups, then the others.
+    pub async fn groups(&self) -> Result<[Vec<String>; 2], ClientError> {
+        let mut ids = [Vec::new(), Vec::new()];
+        for it in self.0.list_groups().await? {
+            ids[usize::from(it.protocol_type != "share")].push(it.id);
+        }
+        Ok(ids)
+    }
+
+    /// Returns the broker that would coordinate a group.
+    pub async fn coordinator_of(&self, group: &str) -> Result<i32, ClientError> {
+        find_coordinator(&self.0, group, KeyType::Group).await
     }
 
     /// Returns all committed offsets of a group that this broker coordinates, by topic. With

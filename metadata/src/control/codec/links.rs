@@ -47,6 +47,7 @@ variants! { Stop:
     2 Replaced;
     3 Overtaken;
     4 Stale;
+    5 Incomplete;
 }
 
 structs! {
@@ -54,7 +55,9 @@ structs! {
         revision, cluster_id, bootstrap, access, topics, exclude, groups, copies_acls,
         bytes_per_second, replication_factor, configs, is_paused, state
     }
-    Mirror { link, source_id, state, since_ms, overrides }
+    Mirror {
+        link, source_id, state, since_ms, overrides, had_shorter_retention, raised_delete_retention
+    }
     MirrorPartition {
         start, truncation, is_adopted, is_draining, stop, progress, skipped, promotion, rewinds
     }
@@ -62,6 +65,6 @@ structs! {
     Divergence { offset, can_truncate }
     Truncation { epoch, previous, end }
     Progress { caught_up_ms, caught_up_end, source_end, source_epoch, contact_ms }
-    Promotion { epoch, end, aborted }
+    Promotion { epoch, start, end, aborted }
     SourceTopic { name, id, partitions, replication_factor, leader_epoch, configs }
 }

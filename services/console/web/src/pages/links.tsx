@@ -20,7 +20,7 @@ function loss({ lag_records, lag_ms, topics }: LinkStatus) {
   const time =
     lag_ms === null
       ? "The first copy is not complete."
-      : `This cluster has everything that the source had ${seconds(Math.ceil(lag_ms / 1000))} ago.`;
+      : `The mirrors have everything that their source had ${seconds(Math.ceil(lag_ms / 1000))} ago.`;
   return `A failover now would lose at least ${plural(lag_records, "record")}. ${time}`;
 }
 
