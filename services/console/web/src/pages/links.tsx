@@ -42,7 +42,7 @@ export function Links() {
             </>
           }
         >
-          <div class="body">
+          <div class="body stack">
             <p>
               {loss(link)}
               {link.topics.length > ROWS_MAX &&
