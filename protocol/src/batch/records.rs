@@ -114,7 +114,11 @@ impl<'a> Records<'a> {
             .ok_or(RecordFault::OffsetDelta)?;
         let (key, body) = take_field(body, RecordFault::Key)?;
         let (value, body) = take_field(body, RecordFault::Value)?;
-        let headers = Headers::take(body)?;
+        // Most records have no headers, and the call is a fifth of the cost of parsing one.
+        let headers = match body {
+            [0] => Headers { count: 0, bytes: &body[1..] },
+            _ => Headers::take(body)?,
+        };
         self.rest = rest;
         Ok(Record {
             offset,
