@@ -425,7 +425,9 @@ mod tests {
     }
 
     fn expired_topics(group: &Group, day: i64) -> Vec<String> {
-        let partitions = expired_offsets(group, day * DAY_MS, 7 * DAY_MS, 9).into_iter();
+        let partitions =
+            expired_offsets(&metadata::Image::default(), group, day * DAY_MS, 7 * DAY_MS, 9)
+                .into_iter();
         partitions.map(|(topic, _)| topic.as_ref().to_owned()).collect()
     }
 
