@@ -232,7 +232,7 @@ export type LatencySummary = {
 };
 
 export type LinkList = {
-  links: any[];
+  links: Array<any>;
 };
 
 export type MemberRow = {
