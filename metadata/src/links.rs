@@ -23,10 +23,9 @@ const REWINDS_MAX: usize = 8;
 /// The configs that determine which records a topic keeps.
 pub const RETENTION_CONFIGS: [&str; 3] = ["cleanup.policy", "retention.ms", "retention.bytes"];
 /// The topic configs whose effective values follow the source.
-pub const COPIED_CONFIGS: [&str; 17] = [
+pub const COPIED_CONFIGS: [&str; 16] = [
     "cleanup.policy",
     "compression.gzip.level",
-    "compression.lz4.level",
     "compression.type",
     "compression.zstd.level",
     "delete.retention.ms",
