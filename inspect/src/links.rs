@@ -55,7 +55,7 @@ pub struct LinkSettings {
 pub struct AlterLink {
     /// The link's name, which has the syntax of a topic name.
     pub name: String,
-    /// What to do.
+    /// The change to apply to the link.
     pub action: LinkAction,
 }
 

@@ -113,7 +113,7 @@ pub struct Mirror {
     pub state: MirrorState,
     /// When it became a mirror or, if it is promoted, ceased to be one.
     pub since_ms: i64,
-    /// Those of [`COPIED_CONFIGS`] that were set here, and do not follow the source.
+    /// Those of [`COPIED_CONFIGS`] whose values on this cluster override the source's.
     pub overrides: Vec<String>,
     /// Whether it was adopted with a shorter retention than its source's.
     pub had_shorter_retention: bool,

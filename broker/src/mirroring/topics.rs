@@ -55,7 +55,7 @@ pub(super) async fn run(context: Rc<LinkContext>) {
                 .get(&context.name)
                 .is_some_and(|it| it.state.is_promoted())
             {
-                // Its source is expected to go away. The topics that were left out stay known.
+                // An unreachable source is normal after a promotion: keep the last obstacles.
                 result = Ok(watched.unwrap_or_else(|_unreachable| {
                     let all = shard.replication.links.obstacles.borrow();
                     let known = all.get(&(context.name.clone(), TASK)).into_iter().flatten();
