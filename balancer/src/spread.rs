@@ -24,6 +24,8 @@ const OVERSHOOT_MAX: f64 = 1.25;
 /// A move is at most this part of the difference between two brokers. One of the whole difference
 /// would only swap their loads.
 const GAP_USED_MAX: f64 = 0.8;
+/// How many of each broker's largest leaderships are tried in pairs.
+const PAIRED_MAX: usize = 32;
 
 /// How far a broker is above its share; negative if it is below.
 #[derive(Debug, Clone, Copy)]
@@ -72,6 +74,8 @@ enum Pass {
     Direct,
     /// Between any two brokers, for when racks or large partitions rule out a direct move.
     Indirect,
+    /// Two leader changes that help only together, such as an exchange between two brokers.
+    Paired,
     Count,
 }
 
@@ -99,6 +103,22 @@ impl Pass {
         let (needed, best) = (from.amount.min(-to.amount), -to.amount / (-to.count).max(1.0));
         let lowest = lowest.max(best.min(to.amount_share / to.count_share) / 2.0);
         (needed > 0.0).then_some([lowest, best, OVERSHOOT_MAX * needed])
+    }
+}
+
+/// A possible change of a partition's preferred leader.
+#[derive(Clone, Copy)]
+struct LeaderChange<'a> {
+    index: usize,
+    traffic: f64,
+    from: &'a Deviation,
+    to: &'a Deviation,
+}
+
+impl LeaderChange<'_> {
+    /// The traffic that a broker gains; negative if it loses some.
+    fn gain(&self, broker: &Deviation) -> f64 {
+        self.traffic * (f64::from(broker.id == self.to.id) - f64::from(broker.id == self.from.id))
     }
 }
 
@@ -178,10 +198,29 @@ impl Planner {
         }
         // An absent broker may be the one that should receive.
         let is_complete = !self.has_absent_broker();
-        let passes = [Pass::Direct, Pass::Indirect, Pass::Count];
+        let passes = [Pass::Direct, Pass::Indirect, Pass::Paired, Pass::Count];
+        let mut paired = Vec::new();
         for step in 0..self.steps_max {
             let mut brokers = self.deviations(goal, threshold);
             let found = passes.iter().find_map(|&pass| {
+                if pass == Pass::Paired && goal == Goal::Leaders && is_complete {
+                    paired = brokers.iter().find_map(|it| {
+                        let key = (pass, it.id, it.id);
+                        let is_due = it.amount.abs() > it.tolerance && exhausted.insert(key);
+                        let pair =
+                            is_due.then(|| self.take_pair(it, &brokers, &mut candidates))??;
+                        exhausted.remove(&key);
+                        Some(
+                            pair.map(|one| {
+                                (one.index, one.from.id, one.to.id, it.describe(goal, false))
+                            })
+                            .to_vec(),
+                        )
+                    })?;
+                }
+                if pass == Pass::Paired || !paired.is_empty() {
+                    return paired.pop();
+                }
                 let key = |it: &Deviation| if pass == Pass::Count { it.count } else { it.amount };
                 brokers.sort_by(|a, b| key(a).total_cmp(&key(b)));
                 let mut pairs =
@@ -234,6 +273,54 @@ impl Planner {
             self.add_move(index, goal, reason);
         }
         self.steps_max
+    }
+
+    /// Finds the two leader changes that leave `broker` and the others that they affect closest to
+    /// their shares. If all are then clearly closer than `broker` is now, removes them from
+    /// `candidates` and returns them.
+    fn take_pair<'a>(
+        &self,
+        broker: &Deviation,
+        brokers: &'a [Deviation],
+        candidates: &mut Candidates,
+    ) -> Option<[LeaderChange<'a>; 2]> {
+        let by_id = BTreeMap::from_iter(brokers.iter().map(|it| (it.id, it)));
+        let mut changes = BTreeMap::<i32, Vec<_>>::new();
+        for from in brokers {
+            for &(traffic, index) in
+                candidates.get(&from.id).into_iter().flatten().rev().take(PAIRED_MAX)
+            {
+                for to in self.partitions[index].replicas[1..].iter().filter_map(|id| by_id.get(id))
+                {
+                    for id in [from.id, to.id] {
+                        changes.entry(id).or_default().push(LeaderChange {
+                            index,
+                            traffic: traffic as f64,
+                            from,
+                            to,
+                        });
+                    }
+                }
+            }
+        }
+        let (mut least, mut best) = (broker.amount.abs() - broker.tolerance / 4.0, None);
+        for first in
+            changes.get(&broker.id)?.iter().filter(|it| it.gain(broker) * broker.amount < 0.0)
+        {
+            let related = changes[&first.from.id].iter().chain(&changes[&first.to.id]);
+            for second in related.filter(|it| it.index != first.index && it.traffic > 0.0) {
+                let distances = [first.from, first.to, second.from, second.to]
+                    .map(|it| (it.amount + first.gain(it) + second.gain(it)).abs());
+                let largest = distances.into_iter().fold(0.0, f64::max);
+                if largest < least {
+                    (least, best) = (largest, Some([*first, *second]));
+                }
+            }
+        }
+        for change in best? {
+            candidates.get_mut(&change.from.id)?.retain(|it| it.1 != change.index);
+        }
+        best
     }
 
     fn candidates(&self, goal: Goal) -> Candidates {

@@ -184,9 +184,38 @@ fn random_clusters_with_noisy_reports_are_balanced_with_few_copies() {
         "of {count}: {uneven_leaders} have uneven leaders, {continued} copy more an hour later"
     );
     // With eight leaderships for each broker, one of them can be a quarter of its traffic.
-    assert!(uneven_leaders <= count / 50);
+    assert!(uneven_leaders <= count / 1_000);
     // The replicas that would even out the counts may all have moved recently.
     assert!(continued <= count / 100);
+}
+
+#[test]
+fn leaders_are_exchanged_if_each_is_too_large_to_move_alone() {
+    let mut model = Model::new("--", &[&[0, 1], &[0, 1], &[1, 0], &[1, 0]]);
+    for (it, traffic) in model.cluster.partitions.iter_mut().zip([62, 62, 38, 38]) {
+        it.traffic = traffic << 20;
+    }
+    assert_eq!(model.settle(), 2);
+    assert_eq!(model.by_broker(|it, at| if at == 0 { it.traffic >> 20 } else { 0 }), [100, 100]);
+}
+
+/// The load of `tests/balancing/run`, in which one partition can be a third of a broker's share.
+#[test]
+fn few_large_leaderships_are_balanced() {
+    let is_uneven = |seed: &u64| {
+        let mut model = Model { random: *seed, noise: 3, ..Model::new("abcabc", &[]) };
+        for index in 0..48 {
+            let size = 200 + 30 * (index as u64 % 11).pow(2);
+            let replicas = (index..index + 3).map(|it| it % 3).collect();
+            model
+                .cluster
+                .partitions
+                .push(Partition { traffic: size << 20, ..partition(replicas, size << 20) });
+        }
+        model.settle();
+        deviation(&model.by_broker(|it, at| if at == 0 { it.traffic } else { 0 })).0 > 0.1
+    };
+    assert_eq!((0..1_000).filter(is_uneven).count(), 0);
 }
 
 #[test]
