@@ -15,6 +15,8 @@ use balancer::local::{self, DirectoryLoad, LocalMove, ShardLoad};
 use metadata::Image;
 use metadata::balancer::BalancerMode;
 use metadata::config::Layers;
+use metadata::control::Command;
+use metadata::directories::{DirectoryCommand, DirectoryId};
 use metadata::record::DiskState;
 use protocol::TopicPartition;
 use runtime::{Nanos, ShardId, TaskClass};
@@ -27,6 +29,8 @@ use crate::shard::{Shard, ShardGone, disk};
 
 /// How soon an operator's request is noticed.
 const TICK_MAX: Duration = Duration::from_millis(500);
+/// How long an operator's request waits for a handover.
+const HANDOVER_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The number of periods for which a shard must be overloaded; 5 minutes by default.
 const OVERLOADED_PERIODS: u32 = 5;
 /// The number of periods for which a replica does not move again; an hour by default.
@@ -39,10 +43,40 @@ struct Move {
     id: TopicPartition,
     from: ShardId,
     to: ShardId,
+    /// The replica's requested directory when the move was chosen.
+    requested: Option<DirectoryId>,
+}
+
+impl Move {
+    /// Whether an operator has cancelled the move, or requested another directory.
+    fn is_superseded(&self, shard: &Shard) -> bool {
+        let target = shard.node.directories[shard.config.directory_of(self.to)];
+        let current = shard.view.image().requested_directory(shard.node.broker_id, self.id);
+        ![self.requested, Some(target)].contains(&current)
+    }
+}
+
+/// Stores an operator's requests. A handover that has begun ends first, because it can no longer be
+/// cancelled, and would discard a request for the directory that it leaves.
+pub(crate) async fn request(
+    shard: &Rc<Shard>,
+    replicas: Vec<(TopicPartition, DirectoryId)>,
+) -> Result<(), MoveError> {
+    let stored = shard.on(ShardId(0), |it: Rc<Shard>| async move {
+        let turn = it.world.timeout(HANDOVER_WAIT_MAX, it.view.moves.handover_lock.acquire(1));
+        let _turn = turn.await.map_err(|_elapsed| MoveError::Busy)?;
+        let own_id = it.node.broker_id;
+        let epoch = it.view.image().broker(own_id).map_or(-1, |it| it.epoch);
+        it.decide(Command::Directory(own_id, epoch, DirectoryCommand::Request(replicas))).await?;
+        Ok(())
+    });
+    stored.await?
 }
 
 #[derive(Debug, thiserror::Error)]
-enum MoveError {
+pub(crate) enum MoveError {
+    #[error("another move is waiting for the controller or a disk")]
+    Busy,
     #[error("the replica, its requested directory or the balancer's state has changed")]
     Cancelled,
     #[error("the target directory would be over 90 % full")]
@@ -202,11 +236,17 @@ impl Mover {
                 now.since(*at) < COOLDOWN_PERIODS * settings.period + *backoff
             });
         }
+        let before = shard.view.image();
         let (id, directory, reason) = match purpose {
             Purpose::Shards => {
                 let LocalMove { replica: id, from, to, reason } =
                     self.relieve_shard(shard, elapsed?).await?;
-                let next = Move { id, from: ShardId(from as u16), to: ShardId(to as u16) };
+                let next = Move {
+                    id,
+                    from: ShardId(from as u16),
+                    to: ShardId(to as u16),
+                    requested: None,
+                };
                 return (settings.mode == BalancerMode::Full).then_some((next, reason));
             }
             Purpose::Directories
@@ -237,7 +277,8 @@ impl Mover {
         let (_, to) =
             assign_to_shards(shard, &shard.view.image(), vec![(id, directory)]).await.pop()?;
         let from = shard.view.owner(id).filter(|it| shard.config.directory_of(*it) != directory)?;
-        Some((Move { id, from, to }, reason))
+        let requested = before.requested_directory(shard.node.broker_id, id);
+        Some((Move { id, from, to, requested }, reason))
     }
 
     /// The next request that can start. Those that have failed come last.

@@ -93,7 +93,7 @@ pub(crate) struct MoveState {
     pub(crate) active: RefCell<BTreeMap<TopicPartition, (usize, u64)>>,
     /// On shard 0: why the last move to each directory has failed.
     pub(crate) errors: RefCell<BTreeMap<usize, String>>,
-    /// On shard 0: held while `handover` is set.
+    /// On shard 0: held while `handover` is set, or an operator's request is being stored.
     pub(crate) handover_lock: Semaphore,
     /// On shard 0: held while metadata is applied or an owner changes.
     pub(crate) lock: Semaphore,

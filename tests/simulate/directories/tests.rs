@@ -233,6 +233,25 @@ fn a_power_cut_at_each_step_of_a_move_leaves_one_complete_log() {
 }
 
 #[test]
+fn the_last_request_wins_at_each_step_of_an_earlier_move() {
+    play(3, async |it| {
+        let index = it.held(0).await.pop_first().unwrap();
+        for step in 0..60 {
+            let writes = it.disk(1).writes();
+            it.request(index, 1).await;
+            while it.disk(1).writes() == writes {
+                it.world.sleep(Duration::from_micros(100)).await;
+            }
+            it.world.sleep(step * step * Duration::from_micros(20)).await;
+            it.request(index, 0).await;
+            it.sleep(5).await;
+            assert!(it.held(0).await.contains(&index), "step {step}");
+        }
+        it.check_records().await;
+    });
+}
+
+#[test]
 fn a_recovery_from_older_metadata_waits_for_the_disk_that_a_log_has_moved_to() {
     play(3, async |it| {
         it.drop_other_replicas().await;

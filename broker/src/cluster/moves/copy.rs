@@ -77,10 +77,10 @@ pub(super) async fn to_directory(shard: &Rc<Shard>, of: Move) -> Result<Duration
 }
 
 /// Waits until the copy must be given up.
-async fn until_obstructed(shard: &Shard, Move { id, from, to }: Move) -> MoveError {
+async fn until_obstructed(shard: &Shard, of: Move) -> MoveError {
+    let Move { id, from, to, requested } = of;
     let (own_id, target) =
         (shard.node.broker_id, shard.node.directories[shard.config.directory_of(to)]);
-    let requested = shard.view.image().requested_directory(own_id, id);
     let mut responded_at = shard.world.now();
     loop {
         let image = shard.view.image();
@@ -88,7 +88,7 @@ async fn until_obstructed(shard: &Shard, Move { id, from, to }: Move) -> MoveErr
         if shard.view.owner(id) != Some(from)
             || image.topic(id.topic).is_none()
             || listed.is_some_and(|it| image.is_directory_cordoned(own_id, &it.path))
-            || ![requested, Some(target)].contains(&image.requested_directory(own_id, id))
+            || of.is_superseded(shard)
             || requested != Some(target) && Settings::of(shard).mode == BalancerMode::Off
         {
             return MoveError::Cancelled;
@@ -112,7 +112,7 @@ fn total(files: &LogFiles) -> u64 {
 impl LogCopy<'_> {
     /// Copies until little is left.
     async fn catch_up(&mut self) -> Result<(), MoveError> {
-        let (shard, Move { id, from, to }) = (self.shard, self.of);
+        let (shard, Move { id, from, to, .. }) = (self.shard, self.of);
         let (mut previous, mut slow_passes, mut last_pass_cost, mut unread) = (None, 0, 0, None);
         loop {
             let files = on_store(shard, from, async move |it| it.list_files(id).await).await?;
@@ -208,7 +208,7 @@ impl LogCopy<'_> {
         range: std::ops::Range<u32>,
         pace: Pace,
     ) -> Result<(), MoveError> {
-        let (shard, Move { id, from, to }) = (self.shard, self.of);
+        let (shard, Move { id, from, to, .. }) = (self.shard, self.of);
         for start in range.clone().step_by(PART_BYTES as usize) {
             let (began, end) = (shard.world.now(), range.end.min(start.saturating_add(PART_BYTES)));
             let part = FilePart {

@@ -30,7 +30,7 @@ fn leader_epoch(image: &Image, id: TopicPartition) -> Option<LeaderEpoch> {
 
 /// Moves a replica to a shard of the same directory. Returns for how long it was stopped.
 pub(super) async fn to_shard(shard: &Rc<Shard>, of: Move) -> Result<Duration, MoveError> {
-    let Move { id, from, to } = of;
+    let Move { id, from, to, .. } = of;
     on_store(shard, from, async move |it| it.list_files(id).await).await?;
     let _turn = shard.view.moves.handover_lock.acquire(1).await;
     let (began, epoch) = (shard.world.now(), begin(shard, of).await?);
@@ -58,8 +58,11 @@ pub(super) async fn to_directory(
     of: Move,
     copy: &mut LogCopy<'_>,
 ) -> Result<Duration, MoveError> {
-    let Move { id, from, to } = of;
+    let Move { id, from, to, .. } = of;
     let _turn = shard.view.moves.handover_lock.acquire(1).await;
+    if of.is_superseded(shard) {
+        return Err(MoveError::Cancelled);
+    }
     let (began, epoch) = (shard.world.now(), begin(shard, of).await?);
     let prepared = async {
         let (log, epoch) = stop(shard, of, epoch).await?;
@@ -167,7 +170,7 @@ async fn stop(
 /// deletes any other log. Returns the owner.
 async fn finish(
     shard: &Rc<Shard>,
-    Move { id, from, to }: Move,
+    Move { id, from, to, .. }: Move,
     complete: &[ShardId],
 ) -> Result<Option<ShardId>, MoveError> {
     let _lock = shard.view.moves.lock.acquire(1).await;

@@ -7,8 +7,6 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use metadata::acl::Operation;
-use metadata::control::Command;
-use metadata::directories::DirectoryCommand;
 use metadata::record::DiskState;
 use protocol::ErrorCode;
 use protocol::kafka::alter_replica_log_dirs::{
@@ -17,6 +15,7 @@ use protocol::kafka::alter_replica_log_dirs::{
 };
 
 use super::{Request, RequestError};
+use crate::cluster::moves;
 use crate::partitions::response::EncodedResponse;
 use crate::partitions::scatter;
 use crate::server::authorizer::Authorizer;
@@ -87,14 +86,15 @@ pub(super) async fn handle(
         }
     }
     for part in Vec::from_iter(moves).chunks(MOVES_PER_COMMAND) {
-        let epoch = image.broker(own_id).map_or(-1, |it| it.epoch);
-        let command = DirectoryCommand::Request(part.iter().map(|it| it.1).collect());
-        if let Err(error) = shard.decide(Command::Directory(own_id, epoch, command)).await {
+        let stored = moves::request(shard, part.iter().map(|it| it.1).collect()).await;
+        if let Err(error) = &stored {
             tracing::warn!(%error, "failed to store a request to move replicas between log directories");
         }
         let image = shard.view.image();
         for &((topic, index), (id, to)) in part {
-            if image.requested_directory(own_id, id).or(image.directory_of(own_id, id)) != Some(to)
+            if stored.is_err()
+                || image.requested_directory(own_id, id).or(image.directory_of(own_id, id))
+                    != Some(to)
             {
                 results.entry(topic).or_default().insert(index, ErrorCode::RequestTimedOut);
             }
