@@ -34,6 +34,7 @@ mod server {
     pub(crate) mod limits;
     pub(crate) mod native;
     pub(crate) mod pending;
+    pub(crate) mod promotion;
     pub(crate) mod renamed_topics;
     pub(crate) mod sasl_session;
     pub(crate) mod schema_validation;

@@ -229,7 +229,11 @@ impl Admin {
             };
             check_status(ApiStatus { error: found.error, message: None })?;
             let known = |number: i64| Some(number).filter(|number| *number >= 0);
-            Ok(ListedOffset { offset: known(found.offset), timestamp_ms: known(found.timestamp) })
+            Ok(ListedOffset {
+                offset: known(found.offset),
+                timestamp_ms: known(found.timestamp),
+                leader_epoch: Some(found.leader_epoch).filter(|it| *it >= 0),
+            })
         })
         .await
     }

@@ -11,6 +11,7 @@ macro_rules! each {
 }
 
 mod batches;
+mod epochs;
 mod kafka;
 pub(crate) mod native;
 mod sasl;

@@ -401,6 +401,11 @@ impl Links {
         self.mirror(id).filter(|it| !it.state.is_promoted())
     }
 
+    /// Whether a topic is in a planned promotion.
+    pub fn is_promoting(&self, id: TopicId) -> bool {
+        self.mirror(id).is_some_and(|it| it.state == MirrorState::Promoting)
+    }
+
     /// Whether any topic is or was a mirror.
     pub fn has_mirrors(&self) -> bool {
         self.mirrors.len() > 0

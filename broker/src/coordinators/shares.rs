@@ -43,6 +43,7 @@ use states::ShareStateMachine;
 mod dead_letters;
 mod epochs;
 mod fetch;
+pub(crate) mod mirrored;
 mod partition;
 mod persister;
 mod readers;

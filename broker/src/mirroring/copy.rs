@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::SourceFetch;
+use metadata::image::ConfigMap;
 use metadata::links::{MirrorEvent, SOURCE_OFFSET_MAX, Stop};
 use protocol::batch::{
     BatchHeader, HEADER_BYTES, LEADER_EPOCH_AT, LENGTH_AT, LENGTH_COVERS_FROM, MAGIC_AT, legacy,
@@ -19,6 +20,8 @@ use crate::partitions::tiered;
 use crate::shard::Shard;
 use crate::shard::metrics::Count;
 
+pub(super) const COMPACTION_CONFIGS: [&str; 3] =
+    ["cleanup.policy", "min.compaction.lag.ms", "delete.retention.ms"];
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// The longest backoff, and how often a stopped mirror is compared with its source again.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -40,14 +43,20 @@ pub(super) enum CopyError {
     InvalidResponse,
     #[error("the source sent an invalid batch after offset {0}: {1}")]
     InvalidBatch(i64, String),
-    #[error("the source no longer compacts the topic, and its cleanup.policy is not copied yet")]
-    OutdatedPolicy,
+    #[error("the source now keeps more records, and its {0} is not copied yet")]
+    OutdatedConfig(&'static str),
     #[error("cannot append to the mirror: {0}")]
     Append(#[from] AppendError),
     #[error("cannot read the mirror's last batch: {0}")]
     Read(#[from] ReadError),
     #[error("cannot read the mirror's last batch from the object store")]
     RemoteRead,
+}
+
+impl From<ErrorCode> for CopyError {
+    fn from(code: ErrorCode) -> Self {
+        Self::Source(code)
+    }
 }
 
 /// A read-only partition that this shard leads, for the duration of one assignment.
@@ -219,6 +228,24 @@ impl LedMirror {
                 .links()
                 .mirror(self.partition.id.topic)
                 .is_some_and(|it| !it.is_overridden("cleanup.policy"))
+    }
+
+    /// Fails if the mirror's compaction would remove new records that the source keeps. `source`
+    /// has its [`COMPACTION_CONFIGS`].
+    pub(super) fn check_compaction(&self, source: &ConfigMap) -> Result<(), CopyError> {
+        let ([policy, lag, _], image) = (COMPACTION_CONFIGS, self.shard.view.image());
+        let follows_lag =
+            image.links().mirror(self.partition.id.topic).is_some_and(|it| !it.is_overridden(lag));
+        let lag_ms = source.get(lag).and_then(|it| it.parse().ok()).filter(|_| follows_lag);
+        if !self.follows_compaction() {
+            Ok(())
+        } else if source.get(policy).is_none_or(|it| !it.contains("compact")) {
+            Err(CopyError::OutdatedConfig(policy))
+        } else if lag_ms > Some(self.partition.config().min_compaction_lag_ms) {
+            Err(CopyError::OutdatedConfig(lag))
+        } else {
+            Ok(())
+        }
     }
 
     /// Compares the logs. `epoch_end` is the source's response for the mirror's last epoch.

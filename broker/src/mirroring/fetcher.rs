@@ -8,13 +8,13 @@ use std::time::Duration;
 use client::{ClientError, FetchLimits, Isolation, SourceConnection, SourcePartition};
 use futures_util::future::try_join4;
 use futures_util::{StreamExt, stream};
-use metadata::links::MirrorState;
-use protocol::LeaderEpoch;
+use metadata::image::ConfigMap;
+use protocol::{ErrorCode, LeaderEpoch};
 use runtime::ShardId;
 use runtime::sync::Semaphore;
 use state_machines::mirror::SourceLog;
 
-use super::copy::{CopyError, LedMirror};
+use super::copy::{COMPACTION_CONFIGS, LedMirror};
 use super::{LinkContext, LinkError};
 use crate::partitions::partition::Partition;
 use crate::shard::Shard;
@@ -27,7 +27,8 @@ const FAST: Duration = Duration::from_secs(1);
 const FETCH_WAIT_MS: u64 = 500;
 /// A fetch costs time for each partition, so one with many starts only this often.
 const INTERVAL_PER_PARTITION: Duration = Duration::from_micros(50);
-/// The least time for a fetch that appends nothing, in case the source does not wait.
+/// The least time for a fetch that appends nothing, in case the source does not wait. It also
+/// limits the rate of DescribeConfigs requests.
 const IDLE_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a fetch waits for the followers to receive the response before the last.
 const COMMIT_WAIT: Duration = Duration::from_secs(1);
@@ -48,6 +49,19 @@ pub(super) struct Fetcher {
 fn fetch_offset(mirror: &LedMirror) -> Option<i64> {
     let end = mirror.partition.log.log_end_offset().get();
     mirror.state.copier.borrow().fetch_offset(end).filter(|_| mirror.is_current())
+}
+
+/// Reads the [`COMPACTION_CONFIGS`] of the entries' topics from the source.
+async fn compaction_configs<'a>(
+    connection: &SourceConnection,
+    entries: impl Iterator<Item = &'a Entry>,
+) -> Result<BTreeMap<&'a str, Result<ConfigMap, ErrorCode>>, ClientError> {
+    let names = Vec::from_iter(BTreeSet::from_iter(entries.map(|it| it.1.topic.name())));
+    if names.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    let configs = connection.configs(&names, &COMPACTION_CONFIGS).await?;
+    Ok(names.into_iter().zip(configs).collect())
 }
 
 impl Fetcher {
@@ -112,8 +126,9 @@ impl Fetcher {
             let fetched = self.fetch(&connection, fetch_bytes, &mut appended).await?;
             let (took, bytes) = (world.now().since(began), fetched.unwrap_or(0));
             drop(turn);
+            let has_read_configs = appended.iter().any(|it| it.0.config().cleanup.compact);
             let interval = match bytes {
-                _ if appended.is_empty() => {
+                bytes if appended.is_empty() || has_read_configs && bytes < FETCH_BYTES.start => {
                     IDLE_INTERVAL.max(INTERVAL_PER_PARTITION * self.len() as u32)
                 }
                 bytes if bytes < FETCH_BYTES.start => INTERVAL_PER_PARTITION * self.len() as u32,
@@ -168,16 +183,14 @@ impl Fetcher {
             it.0.local().last_epoch.map_or(i32::MAX, LeaderEpoch::get).min(it.1.leader_epoch)
         };
         let epochs = Vec::from_iter(new.iter().map(|it| (&it.1, last_epoch(it))));
-        let names = Vec::from_iter(BTreeSet::from_iter(new.iter().map(|it| it.1.topic.name())));
         let offsets = |timestamp| connection.offsets(timestamp, new.iter().map(|it| &it.1));
-        let configs = connection.configs(&names, &["cleanup.policy", "delete.retention.ms"]);
+        let configs = compaction_configs(connection, new.iter());
         let (epoch_ends, starts, ends, configs) =
             try_join4(connection.epoch_ends(&epochs), offsets(EARLIEST), offsets(LATEST), configs)
                 .await?;
-        let configs = BTreeMap::from_iter(names.iter().copied().zip(configs));
         let compare = async |(at, entry): (usize, &Entry)| {
             let (mirror, source) = &**entry;
-            let reported = || {
+            let verified = async {
                 let configs = configs[source.topic.name()].as_ref().map_err(|code| *code)?;
                 let log = SourceLog {
                     start: starts[at]?.1,
@@ -189,15 +202,10 @@ impl Fetcher {
                         .unwrap_or(0),
                     has_id: !source.topic.id().is_zero(),
                 };
-                let compacts =
-                    configs.get("cleanup.policy").is_some_and(|it| it.contains("compact"));
-                Ok((log, epoch_ends[at]?, compacts))
+                mirror.check_compaction(configs)?;
+                mirror.verify(log, epoch_ends[at]?).await
             };
-            mirror.conclude(match reported() {
-                Ok((.., false)) if mirror.follows_compaction() => Err(CopyError::OutdatedPolicy),
-                Ok((log, epoch_end, _)) => mirror.verify(log, epoch_end).await,
-                Err(code) => Err(CopyError::Source(code)),
-            });
+            mirror.conclude(verified.await);
             self.context.shard.world.yield_if_needed().await;
         };
         stream::iter(new.iter().enumerate()).for_each_concurrent(CONCURRENT_READS, compare).await;
@@ -234,15 +242,23 @@ impl Fetcher {
             .fetch(limits, entries.iter().map(|it| (&it.1, fetch_offset(&it.0).unwrap_or(0))))
             .await?;
         let Some(results) = results else { return Ok(None) };
+        // After the fetch, so that these configs are at least as new as its records.
+        let compacted = entries.iter().zip(&results).filter(|(entry, result)| {
+            result.as_ref().is_ok_and(|it| !it.records.is_empty()) && entry.0.follows_compaction()
+        });
+        let configs = compaction_configs(connection, compacted.map(|it| it.0)).await?;
         for (entry, result) in entries.iter().zip(results).filter(|it| it.0.0.is_current()) {
             let (mirror, log) = (&entry.0, &entry.0.partition.log);
             let (before, received) =
                 (log.log_end_offset(), result.as_ref().map_or(0, |it| it.records.len()));
             bytes += received as u64;
-            mirror.conclude(match result {
-                Ok(fetched) => mirror.append(fetched, sent_ms).await,
-                Err(code) => Err(CopyError::Source(code)),
-            });
+            let copied = async {
+                if let Some(configs) = configs.get(entry.1.topic.name()) {
+                    mirror.check_compaction(configs.as_ref().map_err(|code| *code)?)?;
+                }
+                mirror.append(result?, sent_ms).await
+            };
+            mirror.conclude(copied.await);
             if log.log_end_offset() > before {
                 appended.push((Rc::clone(&mirror.partition), log.log_end_offset().get()));
             }
@@ -262,12 +278,7 @@ impl Fetcher {
     /// A promotion also waits for the records that the source has acknowledged but not committed.
     async fn read_log_ends(&self, connection: &SourceConnection) -> Result<(), ClientError> {
         let image = self.context.shard.view.image();
-        let entries = self.select(|it| {
-            image
-                .links()
-                .mirror(it.partition.id.topic)
-                .is_some_and(|it| it.state == MirrorState::Promoting)
-        });
+        let entries = self.select(|it| image.links().is_promoting(it.partition.id.topic));
         if !entries.is_empty() {
             let ends = connection
                 .epoch_ends(&Vec::from_iter(entries.iter().map(|it| (&it.1, it.1.leader_epoch))))

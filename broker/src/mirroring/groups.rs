@@ -17,6 +17,7 @@ use runtime::sync::Semaphore;
 
 use super::{LinkContext, LinkError, note, obstacle};
 use crate::coordinators::groups::{self, TopicOffsets};
+use crate::coordinators::shares;
 use crate::partitions::list_offsets::{OffsetQuery, OffsetSpec, VERIFIED_END, look_up};
 use crate::partitions::scatter;
 
@@ -48,6 +49,13 @@ pub(super) async fn run(context: Rc<LinkContext>) {
             shard.world.sleep(INTERVAL * 4 / 5).await;
         }
     }
+}
+
+/// A group of the source, and the connection to its group coordinator there.
+struct SourceGroup {
+    id: String,
+    is_share: bool,
+    connection: SourceConnection,
 }
 
 /// Why the source's groups are read.
@@ -90,10 +98,10 @@ pub(super) async fn sync(context: &LinkContext, pass: Pass) -> Result<Vec<Obstac
     );
     let _turn = lock.acquire(1).await;
     let (mut owned, mut obstacles) = (Vec::new(), Vec::new());
-    let mut result = list(context, pass, &mut owned, &mut obstacles).await;
+    let mut result = list(context, pass, &mut owned).await;
     let ends = &if owned.is_empty() { Ends::new() } else { verified_ends(context).await };
     let mut copies = stream::iter(&owned)
-        .map(async |(id, it)| (id, copy(context, it, id, ends, pass).await))
+        .map(async |it| (&it.id, copy(context, it, ends, pass).await))
         .buffer_unordered(CONCURRENT_GROUPS);
     while let Some((id, copied)) = copies.next().await {
         let Err(error) = copied else { continue };
@@ -108,13 +116,11 @@ pub(super) async fn sync(context: &LinkContext, pass: Pass) -> Result<Vec<Obstac
     result.map(|()| obstacles)
 }
 
-/// Adds this broker's groups to `owned`, with their group coordinators on the source. After an
-/// error, it has as many as could be found.
+/// Adds this broker's groups to `owned`. After an error, it has as many as could be found.
 async fn list(
     context: &LinkContext,
     pass: Pass,
-    owned: &mut Vec<(String, SourceConnection)>,
-    obstacles: &mut Vec<Obstacle>,
+    owned: &mut Vec<SourceGroup>,
 ) -> Result<(), LinkError> {
     let LinkContext { shard, link, source, .. } = context;
     let found = source.metadata(Some(&[OFFSETS_TOPIC])).await?;
@@ -124,8 +130,7 @@ async fn list(
         let connection = source.shared(address).await?;
         let [shares, others] =
             connection.groups().await?.map(|it| context.select(it, &link.groups, ""));
-        let shares = if pass == Pass::Periodic { Vec::new() } else { shares.await? };
-        Ok::<_, LinkError>((shares, others.await?, connection))
+        Ok::<_, LinkError>((shares.await?, others.await?, connection))
     };
     let mut lists = stream::iter(brokers.values()).map(list_one).buffer_unordered(4);
     while let Some(listed) = lists.next().await {
@@ -133,10 +138,8 @@ async fn list(
             result = result.and(listed.map(drop));
             continue;
         };
-        let reason = "its state is not copied, so let it finish its records on the source";
-        let shares = shares.iter().map(|id| obstacle(&format!("share group {id:?}"), &reason));
-        obstacles.extend(shares.take(OBSTACLES_MAX - obstacles.len()));
-        for id in ids {
+        let shares = shares.into_iter().map(|id| (id, true));
+        for (id, is_share) in shares.chain(ids.into_iter().map(|id| (id, false))) {
             shard.world.yield_if_needed().await;
             if pass != Pass::DryRun {
                 if groups::partition_of(shard, &id).is_none() {
@@ -155,7 +158,7 @@ async fn list(
             if bytes > LISTED_BYTES_MAX {
                 return Err(LinkError::invalid("the source has too many groups; use --groups"));
             }
-            owned.push((id, connection.clone()));
+            owned.push(SourceGroup { id, is_share, connection: connection.clone() });
         }
     }
     result
@@ -201,23 +204,28 @@ async fn check_coordinators(
 
 async fn copy(
     context: &LinkContext,
-    connection: &SourceConnection,
-    group: &str,
+    SourceGroup { id: group, is_share, connection }: &SourceGroup,
     ends: &Ends,
     pass: Pass,
 ) -> Result<(), GroupError> {
-    let (shard, committed) =
-        (&context.shard, connection.group_offsets(group, pass == Pass::Final).await?);
+    let shard = &context.shard;
+    let committed = match is_share {
+        true => connection.share_offsets(group).await?,
+        false => connection.group_offsets(group, pass == Pass::Final).await?,
+    };
     let (image, mut topics, mut count, mut result) = (shard.view.image(), Vec::new(), 0, Ok(()));
     let mut is_left_behind = false;
     let mut commit = async |topics| {
-        groups::mirrored::commit(shard, group, topics).await.map(|it| is_left_behind |= it).map_err(
-            |code| match code {
-                ErrorCode::InvalidGroupId => GroupError::Unsupported("its id is not valid here"),
-                ErrorCode::GroupIdNotFound => GroupError::Unsupported("it is a share group here"),
-                code => GroupError::Local(code),
-            },
-        )
+        let stored = match is_share {
+            true => shares::mirrored::commit(shard, group, topics).await,
+            false => groups::mirrored::commit(shard, group, topics).await,
+        };
+        stored.map(|it| is_left_behind |= it).map_err(|code| match code {
+            ErrorCode::InvalidGroupId => GroupError::Unsupported("its id is not valid here"),
+            ErrorCode::GroupIdNotFound => GroupError::Unsupported("it has another type here"),
+            ErrorCode::NonEmptyGroup => GroupError::Unsupported("it has members here"),
+            code => GroupError::Local(code),
+        })
     };
     for (topic, offsets) in committed {
         let known = image.topic_by_name(&topic);

@@ -272,11 +272,13 @@ fn reject_unsupported(
 }
 
 /// Returns true for the Kafka APIs that native clients send wrapped in native frames, because
-/// native equivalents would be identical: transaction control and topic administration.
+/// native equivalents would be identical: transaction control, topic administration and the
+/// detection of a truncation.
 pub(in crate::server) const fn is_tunneled(api: Api) -> bool {
     matches!(api, Api::FindCoordinator | Api::InitProducerId | Api::TxnOffsetCommit | Api::EndTxn)
         || matches!(api, Api::CreateTopics | Api::DeleteTopics | Api::CreatePartitions)
         || matches!(api, Api::DescribeConfigs | Api::IncrementalAlterConfigs | Api::DeleteRecords)
+        || matches!(api, Api::OffsetForLeaderEpoch)
 }
 
 /// Serves a tunneled Kafka request, given its body, and returns the response body.
@@ -310,6 +312,7 @@ pub(in crate::server) async fn serve_tunneled(
             incremental_alter_configs::handle(&request, &authorizer).await
         }
         Api::DeleteRecords => delete_records::handle(&request, &authorizer).await,
+        Api::OffsetForLeaderEpoch => offset_for_leader_epoch::handle(&request, &authorizer).await,
         _ => find_coordinator::handle(&request, &authorizer).await,
     };
     Ok(response?.into_head().split_off(request.response_header().len()))

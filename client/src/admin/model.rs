@@ -156,4 +156,7 @@ pub struct ListedOffset {
     pub offset: Option<i64>,
     /// The record's timestamp in Unix milliseconds; `None` for earliest and latest queries.
     pub timestamp_ms: Option<i64>,
+    /// The leader epoch at the offset, if the broker reports one (KIP-320). At the end of a log it
+    /// is the current epoch, except that a read-only mirror reports the epoch of its last batch.
+    pub leader_epoch: Option<i32>,
 }

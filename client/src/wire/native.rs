@@ -3,7 +3,7 @@
 
 mod data;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -55,6 +55,8 @@ struct Shared {
     channel: Channel,
     encoder: RefCell<Encoder>,
     timeout: Duration,
+    /// See [`PeerInfo::formats_known`]. Set only on the connections of clients.
+    formats_known: Cell<i16>,
 }
 
 impl NativeConnection {
@@ -64,11 +66,12 @@ impl NativeConnection {
         config: &ClusterConfig,
     ) -> Result<Self, ChannelError> {
         let connection = Self::open(world, address, config).await?;
-        let handshake = connection.handshake(config, None, 0).await.map(drop);
-        handshake.map_err(|error| match error {
+        let handshake = connection.handshake(config, None, 0).await;
+        let peer = handshake.map_err(|error| match error {
             ClientError::Channel(error) => error,
             other => connection.channel().malformed(format!("the handshake was rejected: {other}")),
         })?;
+        connection.shared.formats_known.set(peer.formats_known);
         if let Some(credentials) = &config.credentials {
             authenticate(world, &connection, credentials, config.mechanism).await?;
         } else if let Some(token) = &config.token {
@@ -90,6 +93,7 @@ impl NativeConnection {
             channel,
             encoder: RefCell::default(),
             timeout: config.request_timeout,
+            formats_known: Cell::new(0),
         };
         Ok(Self { shared: Rc::new(shared) })
     }

@@ -1,7 +1,6 @@
 //! Keeps the state current by reading the committed records of `_schemas`.
 #![expect(clippy::disallowed_types, reason = "shared by service threads, never by a shard")]
 
-use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
@@ -24,6 +23,12 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const RELOAD_BACKOFF: Duration = Duration::from_millis(500);
 /// How long the broker holds a fetch when there are no new records.
 const FETCH_WAIT: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy)]
+struct Leadership {
+    epoch: i32,
+    is_mirror: bool,
+}
 
 pub(crate) struct Store {
     pub(crate) bridge: Bridge,
@@ -107,12 +112,20 @@ impl Store {
     async fn read_forever(&self, session: &Session) {
         let mut last_error = None;
         loop {
-            let Err(error) = self.read(session).await;
+            let error = self.read(session).await.err();
             self.metrics.count("reloads");
-            if self.state().last_offset.is_some() || last_error.as_ref() != Some(&error) {
-                tracing::warn!(%error, "failed to read {TOPIC}; loading it again from the start");
+            match &error {
+                None => {
+                    tracing::info!(
+                        "the mirror of {TOPIC} has a new leader epoch; loading it again"
+                    );
+                }
+                Some(_) if self.state().last_offset.is_none() && last_error == error => {}
+                Some(error) => {
+                    tracing::warn!(%error, "failed to read {TOPIC}; loading it again from the start");
+                }
             }
-            last_error = Some(error);
+            last_error = error;
             self.is_loaded.store(false, Ordering::SeqCst);
             self.position.send_replace(0);
             *self.state_mut() = State::default();
@@ -121,7 +134,10 @@ impl Store {
     }
 
     /// Applies records until the topic is deleted or unreadable. The consumer handles failovers.
-    async fn read(&self, session: &Session) -> std::result::Result<Infallible, ConsumeError> {
+    ///
+    /// Also returns when a mirror begins a leader epoch. A resync may then have replaced its
+    /// records with others of the same epochs, which no consumer can detect.
+    async fn read(&self, session: &Session) -> std::result::Result<(), ConsumeError> {
         let cluster = session.connect().await?;
         let topic_id = cluster.topic(TOPIC).await?.id();
         let config = ConsumerConfig {
@@ -132,9 +148,26 @@ impl Store {
         };
         let consumer = Consumer::new(&cluster, config);
         consumer.assign(TOPIC, 0, Seek::Earliest).await?;
+        let mut known: Option<Leadership> = None;
         loop {
-            if cluster.topic(TOPIC).await.is_ok_and(|topic| topic.id() != topic_id) {
+            let topic = cluster.topic(TOPIC).await.ok();
+            if topic.as_ref().is_some_and(|it| it.id() != topic_id) {
                 return Err(ClientError::NoSuchTopic(TOPIC.to_owned()).into());
+            }
+            let epoch = topic.and_then(|it| Some(it.partition(0)?.leader_epoch));
+            if let Some(epoch) = epoch.filter(|epoch| known.is_none_or(|it| it.epoch != *epoch)) {
+                let Ok(end) = Admin::new(&cluster).list_offset(TOPIC, 0, OffsetQuery::Latest).await
+                else {
+                    session.world.sleep(RETRY_BACKOFF).await;
+                    continue;
+                };
+                let is_mirror = end.leader_epoch < Some(epoch);
+                if known
+                    .replace(Leadership { epoch, is_mirror })
+                    .is_some_and(|it| it.is_mirror || is_mirror)
+                {
+                    return Ok(());
+                }
             }
             let fetched = consumer.poll(Duration::ZERO).await?;
             fetched.iter().for_each(|fetched| self.apply(fetched));

@@ -2,7 +2,9 @@
 
 use std::ops::Range;
 
-use client::{ConfigChange, GroupOffset, RawConnection};
+use client::{
+    AcknowledgeType, Acks, ConfigChange, GroupOffset, RawConnection, ShareConfig, ShareConsumer,
+};
 use protocol::batch::Compression;
 use protocol::batch::builder::BatchBuilder;
 use protocol::kafka::produce::ProduceResponse;
@@ -41,6 +43,30 @@ impl Site {
             .unwrap()
             .await
             .unwrap();
+    }
+
+    async fn connect(&self, is_native: bool) -> Cluster {
+        let config = match is_native {
+            true => {
+                ClusterConfig::native(&self.nodes[1].address(crate::machines::NATIVE).to_string())
+            }
+            false => ClusterConfig::kafka(&self.bootstrap),
+        };
+        connect_to(&self.world, config).await
+    }
+
+    /// Accepts all records that the share group delivers, and returns their values.
+    async fn drain(&self, group: &str) -> Vec<u8> {
+        let join = async || {
+            ShareConsumer::join(&self.cluster, group, &["t"], ShareConfig::default()).await
+        };
+        let (consumer, mut values) = (eventually(&self.world, "a join", join).await, Vec::new());
+        while let Some(batch) = consumer.poll(15 * SECOND).await.unwrap() {
+            values.extend(batch.records().map(|it| it.0.value.unwrap()[7]));
+            consumer.acknowledge(&batch, AcknowledgeType::Accept).await.unwrap();
+        }
+        consumer.leave().await.unwrap();
+        values
     }
 
     async fn leader(&self) -> i32 {
@@ -195,13 +221,7 @@ fn an_overtaken_mirror_restarts_unless_it_has_its_own_retention() {
 
 #[test]
 fn a_pause_beyond_the_retention_of_tombstones_stops_the_mirror() {
-    let configs = &[
-        ("cleanup.policy", "compact"),
-        ("segment.ms", "500"),
-        ("delete.retention.ms", "2000"),
-        ("min.cleanable.dirty.ratio", "0.01"),
-    ];
-    play(configs, async |old, new| {
+    play(COMPACTED, async |old, new| {
         new.set_paused(true).await;
         old.put(0, None).await;
         for _ in 0..15 {
@@ -410,23 +430,25 @@ fn a_forced_promotion_moves_every_group_into_the_log() {
 
 #[test]
 fn a_running_consumer_reads_the_records_that_replace_the_lost_ones() {
-    play(&[], async |old, new| {
-        let cluster = connect_to(&old.world, ClusterConfig::kafka(&old.bootstrap)).await;
-        let consumer = Consumer::new(&cluster, ConsumerConfig::default());
-        consumer.assign("t", 0, Seek::Earliest).await.unwrap();
-        let read = async || {
-            let mut values = Vec::new();
-            while let Some(fetched) = consumer.poll(3 * SECOND).await.unwrap() {
-                values.extend(fetched.records().map(|it| it.value.unwrap()[7]));
-            }
-            values
-        };
-        lose_tail(old, new).await;
-        assert_eq!(read().await, Vec::from_iter(0..15));
-        old.link_to(new).await;
-        old.check_stop(PartitionState::Diverged, 0..15, 10).await;
-        assert_eq!(read().await, Vec::from_iter(20..30));
-    });
+    for is_native in [false, true] {
+        play(&[], async move |old, new| {
+            let cluster = old.connect(is_native).await;
+            let consumer = Consumer::new(&cluster, ConsumerConfig::default());
+            consumer.assign("t", 0, Seek::Earliest).await.unwrap();
+            let read = async || {
+                let mut values = Vec::new();
+                while let Some(fetched) = consumer.poll(3 * SECOND).await.unwrap() {
+                    values.extend(fetched.records().map(|it| it.value.unwrap()[7]));
+                }
+                values
+            };
+            lose_tail(old, new).await;
+            assert_eq!(read().await, Vec::from_iter(0..15));
+            old.link_to(new).await;
+            old.check_stop(PartitionState::Diverged, 0..15, 10).await;
+            assert_eq!(read().await, Vec::from_iter(20..30));
+        });
+    }
 }
 
 #[test]
@@ -450,5 +472,102 @@ fn a_compacted_mirror_has_no_end_offset_during_its_promotion() {
         assert_eq!(end().await, None);
         new.promote(false).await;
         assert_eq!(end().await, Some(10));
+    });
+}
+
+#[test]
+fn records_without_acknowledgements_wait_for_a_promotion() {
+    for is_native in [false, true] {
+        play(&[], async move |_, new| {
+            new.alter(LinkAction::BeginPromotion(Vec::new())).await;
+            new.until_caught_up().await;
+            let config =
+                ProducerConfig { acks: Acks::None, idempotent: false, ..Default::default() };
+            let producer = Producer::new(&new.connect(is_native).await, config).unwrap();
+            let written = async {
+                for value in 10..500_u64 {
+                    producer
+                        .send(Record::to("t").partition(0).value(&value.to_be_bytes()))
+                        .await
+                        .unwrap()
+                        .await
+                        .unwrap();
+                    new.world.sleep(SECOND / 100).await;
+                }
+            };
+            zip(written, new.promote(false)).await;
+            new.world.sleep(SECOND).await;
+            assert_eq!(new.read("t").await, Vec::from_iter(0..500));
+        });
+    }
+}
+
+#[test]
+fn a_share_group_continues_after_a_promotion_and_a_failback() {
+    for is_forced in [false, true] {
+        play(&[], async move |old, new| {
+            assert!(old.drain("queue").await.is_empty());
+            old.write(10..15).await;
+            assert_eq!(old.drain("queue").await, Vec::from_iter(10..15));
+            old.write(15..20).await;
+            new.until_caught_up().await;
+            new.promote(is_forced).await;
+            new.write(20..22).await;
+            assert_eq!(new.drain("queue").await, Vec::from_iter(15..22));
+            new.write(22..25).await;
+            old.link_to(new).await;
+            old.until_caught_up().await;
+            old.alter(LinkAction::BeginPromotion(Vec::new())).await;
+            assert_eq!(zip(old.drain("queue"), old.promote(false)).await.0, Vec::from_iter(22..25));
+        });
+    }
+}
+
+#[test]
+fn a_share_group_that_reads_the_mirror_keeps_its_own_offsets() {
+    play(&[], async |old, new| {
+        old.drain("queue").await;
+        old.write(10..15).await;
+        assert_eq!(new.drain("queue").await, Vec::from_iter(10..15));
+        old.write(15..20).await;
+        assert_eq!(old.drain("queue").await, Vec::from_iter(10..20));
+        new.promote(false).await;
+        assert_eq!(new.drain("queue").await, Vec::from_iter(15..20));
+    });
+}
+
+const COMPACTED: &[(&str, &str)] = &[
+    ("cleanup.policy", "compact"),
+    ("segment.ms", "500"),
+    ("delete.retention.ms", "2000"),
+    ("min.cleanable.dirty.ratio", "0.01"),
+];
+
+#[test]
+fn a_mirror_with_outdated_configs_compacts_nothing_that_the_source_keeps() {
+    for (key, value) in [("cleanup.policy", "delete"), ("min.compaction.lag.ms", "3600000")] {
+        play(COMPACTED, async move |old, new| {
+            new.kill(&new.nodes[..1]);
+            old.set(key, value).await;
+            old.write(10..30).await;
+            old.world.sleep(90 * SECOND).await;
+            new.restart(&new.nodes[..1]).await;
+            new.until_caught_up().await;
+            assert_eq!(new.read("t").await, Vec::from_iter(0..30));
+        });
+    }
+}
+
+#[test]
+fn a_source_whose_last_record_is_compacted_away_can_be_promoted() {
+    play(COMPACTED, async |old, new| {
+        old.put(0, None).await;
+        old.world.sleep(30 * SECOND).await;
+        let late = &Site::start(&old.machines.sim, &old.world, 3).await;
+        late.link_to(old).await;
+        new.restart(&new.nodes).await;
+        for it in [new, late] {
+            assert_eq!(it.promote(false).await.topics[0].partitions[0].end_offset, 11);
+        }
     });
 }

@@ -112,6 +112,14 @@ fn submit_heartbeat(
 ) -> Result<OneshotReceiver<ConsumerHeartbeatResult>, GroupError> {
     let group = request.group.clone();
     if request.epoch == 0 {
+        let image = shard.view.image();
+        let mut topics = request.topic_names.iter().flatten().filter_map(|it| image.topic_id(it));
+        if image.links().has_mirrors() && topics.any(|it| image.links().is_promoting(it)) {
+            return Err(GroupError {
+                code: ErrorCode::CoordinatorLoadInProgress,
+                message: "The group's offsets are being copied for the promotion of a mirror.",
+            });
+        }
         ensure_share_group(shard, context, &group)?;
         if is_locked(context, &group) {
             return Err(GroupError {
@@ -137,7 +145,10 @@ fn submit_heartbeat(
     let submitted = context.with_share(shard, &group, |share, now, out| {
         share.heartbeat(now, waiter, heartbeat, image.as_ref(), out);
     });
-    submitted.map_err(|code| GroupError { code, message: "There is no such share group." })?;
+    submitted.map_err(|code| GroupError {
+        code: super::mirrored::unknown_group_code(shard, code),
+        message: "There is no such share group.",
+    })?;
     if subscribes {
         memory::measure_group(shard, context, &group);
     }

@@ -169,6 +169,10 @@ impl SharePartition {
     async fn load(&self, shard: &Rc<Shard>) -> Result<Window, ErrorCode> {
         let current = shard.world.timeout(LOG_WAIT_MAX, self.partition.until_current()).await;
         current.map_err(|_elapsed| ErrorCode::NotLeaderOrFollower)?;
+        // The link has yet to copy the group's last start offset.
+        if shard.view.image().links().is_promoting(self.partition.id.topic) {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
         let epoch = self.partition.epoch().get();
         let ShareState { snapshot, epoch: state_epoch, epoch_history } =
             persister::read(shard, &self.key, epoch).await?;

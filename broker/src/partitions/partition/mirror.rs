@@ -98,12 +98,7 @@ impl Partition {
     /// copied. They must not take that for a truncation.
     pub(crate) fn is_completing_copy(&self, shard: &Shard) -> bool {
         let Some(mirror) = self.mirror() else { return false };
-        shard
-            .view
-            .image()
-            .links()
-            .mirror(self.id.topic)
-            .is_some_and(|it| it.state == MirrorState::Promoting)
+        shard.view.image().links().is_promoting(self.id.topic)
             && mirror
                 .copier
                 .borrow()
@@ -117,7 +112,7 @@ impl Partition {
     pub(crate) fn withholds_end(&self, shard: &Shard) -> bool {
         self.mirror().is_some() && self.config().cleanup.compact && {
             let image = shard.view.image();
-            image.links().mirror(self.id.topic).is_some_and(|it| it.state == MirrorState::Promoting)
+            image.links().is_promoting(self.id.topic)
                 && image.topic_id("_schemas") != Some(self.id.topic)
         }
     }

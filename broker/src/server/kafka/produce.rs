@@ -29,6 +29,7 @@ use crate::server::authorizer::Authorizer;
 use crate::server::connection::RequestOutcome;
 use crate::server::endpoints::{BrokerEndpoint, LeaderHints};
 use crate::server::pending::{AppendReply, PendingResponse};
+use crate::server::promotion;
 use crate::server::renamed_topics;
 use crate::server::schema_validation::{self, ProducedBatch};
 use crate::shard::Shard;
@@ -81,11 +82,33 @@ pub(super) async fn handle_transactional(
 }
 
 /// Returns true if the request may have message sets, has thousands of topics, or writes to a topic
-/// with schema validation.
+/// with schema validation. One with `acks=0` may also have to wait for a promotion.
 pub(super) fn needs_preparation(request: &Request) -> bool {
     request.version.number < RECORD_BATCH_VERSION
         || request.is_large() && has_many_topics(request)
         || needs_validation(request)
+        || request.shard.view.image().links().has_mirrors() && awaits_promotion(request)
+}
+
+#[cold]
+fn awaits_promotion(request: &Request) -> bool {
+    let image = request.shard.view.image();
+    unacknowledged_partitions(request, &image).any(|id| promotion::is_pending(&image, id))
+}
+
+/// The partitions of a request with `acks=0`, and none of any other request.
+fn unacknowledged_partitions(
+    request: &Request,
+    image: &Image,
+) -> impl Iterator<Item = TopicPartition> {
+    let body =
+        ProduceWalk::new(&mut request.body(), request.version).ok().filter(|it| it.acks == 0);
+    body.into_iter().flat_map(|it| it.topics()).flat_map(move |topic| {
+        let id = find_topic(request, image, &topic).map(|it| it.id);
+        topic.partitions().filter_map(move |it| {
+            Some(TopicPartition { topic: id?, index: PartitionIndex::new(it.index)? })
+        })
+    })
 }
 
 fn has_many_topics(request: &Request) -> bool {
@@ -108,6 +131,10 @@ pub(super) async fn prepare_and_handle(
     mut request: Request,
     authorizer: Authorizer,
 ) -> RequestOutcome {
+    if let Some(image) = Some(request.shard.view.image()).filter(|it| it.links().has_mirrors()) {
+        promotion::wait(&request.shard, &authorizer, unacknowledged_partitions(&request, &image))
+            .await;
+    }
     let mut errors = Vec::new();
     if request.version.number < RECORD_BATCH_VERSION {
         let received_bytes = request.frame.len();

@@ -31,7 +31,23 @@ pub(super) async fn handle(
     if !allowed {
         return request.encode_response(&unauthorized(&body));
     }
-    let response = respond(&request.shard, &body).await;
+    let image = request.shard.view.image();
+    let mut response = respond(&request.shard, &body).await;
+    // A mirror ignores markers, so that this cluster's transaction coordinators can finish.
+    for (count, topic) in response.markers.iter_mut().flat_map(|it| &mut it.topics).enumerate() {
+        for it in topic
+            .partitions
+            .iter_mut()
+            .filter(|it| image.links().has_mirrors() && !it.error_code.is_error())
+        {
+            let state = find_marker_partition(&image, topic.name, it.partition_index)
+                .and_then(|id| image.links().partition(id));
+            if state.is_some_and(|it| it.promotion.is_none() && !it.is_draining) {
+                it.error_code = ErrorCode::PolicyViolation;
+            }
+        }
+        request.shard.world.yield_after(count).await;
+    }
     // Brokers send this request over the native protocol, so the sender is an operator: audit it.
     let topics = response.markers.iter().flat_map(|marker| &marker.topics);
     let codes =

@@ -32,6 +32,7 @@ pub(super) fn handle(request: &Request<'_>) -> Result<EncodedResponse, NativeErr
         frame_bytes_max: u32::try_from(frame_bytes_max(shard)).unwrap_or(u32::MAX),
         software_name: "corelog",
         software_version: env!("CARGO_PKG_VERSION"),
+        formats_known: protocol::formats::NEWEST.unsigned_abs(),
         ..handshake::HandshakeResponse::default()
     };
     let response =

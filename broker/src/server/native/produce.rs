@@ -21,6 +21,7 @@ use crate::server::connection::RequestOutcome;
 use crate::server::connection::stats::ConnectionStats;
 use crate::server::kafka::produce::{verify_partitions, with_message};
 use crate::server::pending::{AppendReply, PendingResponse};
+use crate::server::promotion;
 use crate::server::renamed_topics;
 use crate::server::schema_validation::{self, ProducedBatch};
 use crate::shard::Shard;
@@ -51,6 +52,9 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<RequestOutcome, Nati
         None if request.connection.is_broker() => BatchOrigin::Broker,
         None => BatchOrigin::Client,
     };
+    if acks == Some(Acks::None) && shard.view.image().links().has_mirrors() {
+        Box::pin(promotion::wait(shard, &request.authorizer, body.batches().map(|it| it.0))).await;
+    }
     let schema_ids = &shard.view.schema_ids;
     if schema_ids.is_used()
         && author != BatchOrigin::Broker

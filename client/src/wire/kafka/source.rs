@@ -13,10 +13,11 @@ use metadata::image::ConfigMap;
 use protocol::ErrorCode;
 use protocol::kafka::Api;
 use protocol::kafka::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
-use protocol::kafka::offset_fetch::OffsetFetchRequest;
-use protocol::kafka::offset_for_leader_epoch::{
-    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
+use protocol::kafka::describe_share_group_offsets::{
+    DescribeShareGroupOffsetsRequest, ShareOffsetsGroup,
 };
+use protocol::kafka::offset_fetch::OffsetFetchRequest;
+use protocol::kafka::offset_for_leader_epoch::OffsetForLeaderPartition;
 use runtime::World;
 
 use super::{KafkaConnection, Reply, check_error_code, version_of};
@@ -260,32 +261,14 @@ impl SourceConnection {
         &self,
         parts: &[(&SourcePartition, i32)],
     ) -> Result<Vec<Outcome<(i32, i64)>>, ClientError> {
-        let mut topics = BTreeMap::<&str, Vec<_>>::new();
-        for &(it, leader_epoch) in parts {
-            let partition = OffsetForLeaderPartition {
-                partition: it.index,
-                current_leader_epoch: it.leader_epoch,
-                leader_epoch,
-            };
-            topics.entry(it.topic.name()).or_default().push(partition);
-        }
-        let topics = topics
-            .into_iter()
-            .map(|(topic, partitions)| OffsetForLeaderTopic { topic, partitions })
-            .collect();
-        let reply =
-            self.0.shared.call(&OffsetForLeaderEpochRequest { replica_id: -1, topics }).await?;
-        let body = self.0.shared.read(&reply, Reply::body)?;
-        let found = body.topics.iter().flat_map(|topic| {
-            topic.partitions.iter().map(|it| {
-                ((topic.topic, it.partition), (it.error_code, (it.leader_epoch, it.end_offset)))
-            })
+        let parts = parts.iter().map(|&(it, leader_epoch)| {
+            let (partition, current_leader_epoch) = (it.index, it.leader_epoch);
+            (
+                it.topic.name(),
+                OffsetForLeaderPartition { partition, current_leader_epoch, leader_epoch },
+            )
         });
-        let found = BTreeMap::from_iter(found.take(parts.len()));
-        Ok(parts
-            .iter()
-            .map(|(it, _)| outcome(found.get(&(it.topic.name(), it.index)).copied()))
-            .collect())
+        crate::wire::epochs::epoch_ends(&self.0, &Vec::from_iter(parts)).await
     }
 
     /// Returns the effective values of those of `keys` that each topic has.
@@ -332,6 +315,36 @@ impl SourceConnection {
     /// Returns the broker that would coordinate a group.
     pub async fn coordinator_of(&self, group: &str) -> Result<i32, ClientError> {
         find_coordinator(&self.0, group, KeyType::Group).await
+    }
+
+    /// Returns the start offsets of a share group that this broker coordinates, by topic (KIP-932).
+    /// A partition without one has 0, because Kafka stores none before the first acknowledgement.
+    pub async fn share_offsets(
+        &self,
+        group_id: &str,
+    ) -> Result<Vec<(String, Outcome<Vec<SourceOffset>>)>, ClientError> {
+        let groups = vec![ShareOffsetsGroup { group_id, topics: None }];
+        let reply = self
+            .0
+            .shared
+            .call(&DescribeShareGroupOffsetsRequest { groups, ..Default::default() })
+            .await?;
+        let body = self.0.shared.read(&reply, Reply::body)?;
+        let group = body
+            .groups
+            .first()
+            .ok_or_else(|| self.0.channel().malformed("the response contains no group"))?;
+        check_error_code(group.error_code, None)?;
+        let topics = group.topics.iter().map(|topic| {
+            let offsets = topic.partitions.iter().map(|it| {
+                outcome(Some((
+                    it.error_code,
+                    (it.partition_index, it.start_offset.max(0), -1, String::new()),
+                )))
+            });
+            (topic.topic_name.to_owned(), offsets.collect())
+        });
+        Ok(topics.collect())
     }
 
     /// Returns all committed offsets of a group that this broker coordinates, by topic. With

@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use protocol::ids::TopicPartition;
+use protocol::kafka::offset_for_leader_epoch::OffsetForLeaderPartition;
 use protocol::native::{PAYLOAD_BYTES_MAX, fetch, offsets, produce};
+use protocol::{ErrorCode, formats};
 
+use super::super::epochs::epoch_ends;
 use super::super::{
     AbortedTransaction, Acks, Admission, ChannelError, ClientError, Expect, FetchLimits, FetchPart,
     FetchedPart, Isolation, OffsetPart, OffsetResult, Pending, ProducePart, ProduceResult,
@@ -157,7 +160,49 @@ impl NativeConnection {
                 part.aborted.push(AbortedTransaction { producer_id, first_offset });
             }
         }
+        // Older brokers close the connection on this request.
+        if parts.iter().any(|it| it.last_fetched_epoch >= 0)
+            && self.shared.formats_known.get() >= formats::LINKS
+        {
+            Box::pin(self.detect_truncations(parts, &mut outcomes)).await?;
+        }
         Ok(outcomes)
+    }
+
+    /// Checks each `last_fetched_epoch`, for which the native Fetch has no field (KIP-320). Both
+    /// requests name the same leader epoch, so they describe the same log.
+    async fn detect_truncations(
+        &self,
+        parts: &[FetchPart],
+        outcomes: &mut [Option<FetchedPart>],
+    ) -> Result<(), ClientError> {
+        let unconfirmed =
+            Vec::from_iter(parts.iter().zip(outcomes).filter(|it| it.0.last_fetched_epoch >= 0));
+        let queries = Vec::from_iter(unconfirmed.iter().map(|(it, _)| {
+            let query = OffsetForLeaderPartition {
+                partition: it.partition,
+                current_leader_epoch: it.leader_epoch,
+                leader_epoch: it.last_fetched_epoch,
+            };
+            (&*it.topic.name, query)
+        }));
+        let ends = epoch_ends(self, &queries).await?;
+        for ((part, outcome), end) in unconfirmed.into_iter().zip(ends) {
+            // The name may belong to another topic by now.
+            let Some(outcome) = outcome.as_mut().filter(|it| it.error != ErrorCode::UnknownTopicId)
+            else {
+                continue;
+            };
+            match end {
+                Err(code) => outcome.error = code,
+                Ok((_, ..0)) => outcome.error = ErrorCode::OffsetOutOfRange,
+                Ok((_, end)) if end < part.offset => {
+                    (outcome.error, outcome.truncated_at) = (ErrorCode::None, Some(end));
+                }
+                Ok(_) => {}
+            }
+        }
+        Ok(())
     }
 
     pub(crate) async fn list_offsets(
@@ -184,7 +229,7 @@ impl NativeConnection {
         for outcome in view.outcomes() {
             let Some(&index) = indexes.get(&outcome.partition) else { continue };
             outcomes[index] = Some(OffsetResult {
-                leader_epoch: -1,
+                leader_epoch: outcome.leader_epoch,
                 error: outcome.error,
                 offset: outcome.offset,
                 timestamp: outcome.timestamp,
