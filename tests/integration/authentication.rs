@@ -12,7 +12,7 @@ use security::scram::Client;
 use security::secret::Secret;
 use tests::paths;
 use tests::seeded::SeededRng;
-use tests::wire::{API_VERSIONS, Bytes, METADATA, PRODUCE, Wire, request};
+use tests::wire::{API_VERSIONS, Bytes, FETCH, METADATA, PRODUCE, Wire, request};
 
 use crate::cli;
 use crate::fixture::{Fixture, is_apache_kafka};
@@ -239,6 +239,27 @@ fn s27_session_expires_unless_reauthenticated() {
         0,
         "bob can authenticate on a new connection"
     );
+    fixture.finish();
+}
+
+#[test]
+fn s27_buffered_requests_of_removed_user_do_not_run() {
+    if is_apache_kafka() {
+        return;
+    }
+    let (fixture, port) = start("buffered", "");
+    let (mut other, mut wire) = (fixture.topic("t", &[]), connect_as_alice(port));
+    let fetch = Bytes::default().i32(-1).i32(60_000).i32(1).i32(1_000).i8(0).i32(1).text("t");
+    let fetch = request(FETCH, 4, 1, &fetch.i32(1).i32(0).i64(0).i32(1_000).0);
+    let delete =
+        request(Api::DeleteTopics.key(), 1, 2, &Bytes::default().i32(1).text("t").i32(5_000).0);
+    wire.send(&[fetch, delete].concat()).unwrap();
+    cli::run(&fixture.plan, &["user", "remove", "alice"]);
+    assert!(wire.is_closed_within(Duration::from_secs(30)).unwrap());
+    // Each of these waits for 100 ms.
+    for _ in 0..10 {
+        assert_eq!(other.fetch("t", 0, 0).unwrap().0, 0, "the topic was deleted");
+    }
     fixture.finish();
 }
 

@@ -290,6 +290,9 @@ impl Connection {
     ) -> Result<(), CloseReason> {
         loop {
             match receive_buffer.take(|bytes| self.frame_bytes(bytes))? {
+                NextFrame::Frame(_) if self.stats().is_revoked.get() => {
+                    return Err(CloseReason::Reported);
+                }
                 NextFrame::Frame(frame) => {
                     self.registration.frame_ended();
                     let arrived = read_at.unwrap_or_else(|| self.shard.world.now());

@@ -98,6 +98,8 @@ pub(crate) struct ConnectionRegistry {
     closed: RefCell<VecDeque<Rc<ConnectionStats>>>,
     /// The metrics that clients have pushed over this shard's connections.
     pub(crate) telemetry: TelemetryStore,
+    /// Bounds the requests that wait for the promotion of a mirror.
+    pub(crate) held_requests: OnceCell<Semaphore>,
 }
 
 struct Entry {
@@ -134,6 +136,7 @@ impl ConnectionRegistry {
             counts,
             closed: RefCell::default(),
             telemetry: TelemetryStore::new(),
+            held_requests: OnceCell::new(),
         }
     }
 
@@ -271,6 +274,7 @@ impl ConnectionRegistry {
                     .is_some_and(|sasl_session| !sasl_session.is_credential_current(credentials))
                 {
                     shard.metrics.add(Count::SessionRevoked, 1);
+                    entry.stats.is_revoked.set(true);
                     entry.close("the user's credential was changed or removed");
                 }
             }

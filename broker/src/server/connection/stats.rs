@@ -106,6 +106,9 @@ pub(crate) struct ConnectionStats {
     topics: RefCell<[UsedTopic; TOPICS_MAX]>,
     /// When the client last pushed metrics, and whether it was closing.
     pub(crate) last_push: Cell<Option<(Nanos, bool)>>,
+    /// Whether the credential of its user was changed or deleted. Requests that were read before
+    /// the connection was closed must not run.
+    pub(crate) is_revoked: Cell<bool>,
     close_reason: OnceCell<Box<str>>,
     closed: Cell<Option<Nanos>>,
 }
@@ -153,6 +156,7 @@ impl ConnectionStats {
             versions: [const { Cell::new(-1) }; API_KEYS],
             topics: RefCell::default(),
             last_push: Cell::new(None),
+            is_revoked: Cell::new(false),
             close_reason: OnceCell::new(),
             closed: Cell::new(None),
         }
