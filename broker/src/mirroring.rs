@@ -192,7 +192,7 @@ async fn supervise(shard: &Rc<Shard>) {
         running.retain(|name, revision| links.get(name).is_some_and(|it| it.revision == *revision));
         states.obstacles.borrow_mut().retain(|(name, _), _| links.contains_key(name));
         states.throttled_until.borrow_mut().retain(|name, _| running.contains_key(name));
-        states.group_locks.borrow_mut().retain(|name, _| links.contains_key(name));
+        states.group_locks.borrow_mut().retain(|(name, _), _| links.contains_key(name));
         for (name, link) in links {
             if running.insert(name.clone(), link.revision).is_none() {
                 spawn_while_current(
@@ -215,16 +215,20 @@ async fn run_link(shard: Rc<Shard>, name: String, link: Rc<Link>) {
     if link.is_paused {
         return;
     }
-    let context = loop {
+    let connect = async || loop {
         match LinkContext::new(&shard, &name, Rc::clone(&link)).await {
             Ok(context) => break Rc::new(context),
             Err(error) => note(&shard, &name, groups::TASK, Err(error)),
         }
         shard.world.sleep(RETRY_BACKOFF).await;
     };
+    let context = connect().await;
     if shard.id == ShardId(0) {
         context.spawn(topics::run(Rc::clone(&context)));
-        context.spawn(groups::run(Rc::clone(&context)));
+        context.spawn(groups::run(Rc::clone(&context), groups::GroupType::Consumer));
+        // These requests wait for the source's share coordinators, so they get their own
+        // connections.
+        context.spawn(groups::run(connect().await, groups::GroupType::Share));
     }
     assign::run(context).await;
 }

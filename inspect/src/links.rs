@@ -83,6 +83,8 @@ pub enum LinkAction {
     SyncTopics,
     /// Copy the offsets of the groups that this broker coordinates now.
     SyncGroups,
+    /// Like `SyncGroups`, before a promotion has begun.
+    CheckGroups,
     /// Store in the metadata what this broker has last seen of the source.
     StoreProgress,
 }

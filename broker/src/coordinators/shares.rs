@@ -291,7 +291,12 @@ pub(crate) async fn read(
     partition: TopicPartition,
 ) -> Result<Option<ShareSnapshot>, ErrorCode> {
     let key = SharePartitionKey { group: Arc::from(group), partition };
-    persister::read(shard, &key, ADMIN_LEADER_EPOCH).await.map(|state| state.snapshot)
+    let state = persister::read(shard, &key, ADMIN_LEADER_EPOCH).await?;
+    let most = mirrored::position_max(shard, partition, &state.epoch_history);
+    Ok(state.snapshot.map(|it| match most {
+        Some(start) if start < it.start => ShareSnapshot { start, batches: Vec::new() },
+        _ => it,
+    }))
 }
 
 /// Statistics of a share-partition's in-flight records.

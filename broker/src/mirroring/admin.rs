@@ -75,6 +75,10 @@ async fn run(shard: &Rc<Shard>, name: &str, action: LinkAction) -> Result<SyncRe
         LinkAction::SyncTopics => {
             return topics::sync(&context().await?, SyncOptions::default()).await;
         }
+        LinkAction::CheckGroups => {
+            let obstacles = groups::sync(&context().await?, groups::Pass::Precheck).await?;
+            return Ok(SyncReport { topics: Vec::new(), obstacles });
+        }
         LinkAction::SyncGroups => {
             let obstacles = groups::sync(&context().await?, groups::Pass::Final).await?;
             return Ok(SyncReport { topics: Vec::new(), obstacles });

@@ -230,16 +230,20 @@ impl LedMirror {
                 .is_some_and(|it| !it.is_overridden("cleanup.policy"))
     }
 
-    /// Fails if the mirror's compaction would remove new records that the source keeps. `source`
+    /// Fails if the mirror's cleanup would remove new records that the source keeps. `source`
     /// has its [`COMPACTION_CONFIGS`].
     pub(super) fn check_compaction(&self, source: &ConfigMap) -> Result<(), CopyError> {
         let ([policy, lag, _], image) = (COMPACTION_CONFIGS, self.shard.view.image());
         let follows_lag =
             image.links().mirror(self.partition.id.topic).is_some_and(|it| !it.is_overridden(lag));
         let lag_ms = source.get(lag).and_then(|it| it.parse().ok()).filter(|_| follows_lag);
+        let deletes = self.partition.config().cleanup.delete;
         if !self.follows_compaction() {
             Ok(())
-        } else if source.get(policy).is_none_or(|it| !it.contains("compact")) {
+        } else if source
+            .get(policy)
+            .is_none_or(|it| !it.contains("compact") || deletes && !it.contains("delete"))
+        {
             Err(CopyError::OutdatedConfig(policy))
         } else if lag_ms > Some(self.partition.config().min_compaction_lag_ms) {
             Err(CopyError::OutdatedConfig(lag))

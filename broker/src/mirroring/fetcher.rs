@@ -140,9 +140,10 @@ impl Fetcher {
                 }
                 None => Duration::ZERO,
             };
+            let round_trip = if has_read_configs { took / 2 } else { took };
             if fetched.is_none() || took > 4 * FAST || throttled > FAST {
                 fetch_bytes = (fetch_bytes / 2).max(least);
-            } else if took < FAST && throttled < FAST / 4 && bytes >= fetch_bytes / 2 {
+            } else if round_trip < FAST && throttled < FAST / 4 && bytes >= fetch_bytes / 2 {
                 fetch_bytes = (fetch_bytes * 2).min(most);
             }
             world.sleep(interval.saturating_sub(took).max(throttled)).await;

@@ -1,6 +1,6 @@
 //! Copies the offsets of the source's groups that this broker coordinates.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -24,6 +24,11 @@ use crate::partitions::scatter;
 pub(super) const TASK: &str = "the group offsets";
 const INTERVAL: Duration = Duration::from_secs(5);
 const CONCURRENT_GROUPS: usize = 128;
+const CONCURRENT_SHARE_GROUPS: usize = 8;
+/// Share groups cost requests for each partition, so they are copied only this part of the time,
+/// but at least once in [`SHARE_INTERVAL_MAX`].
+const SHARE_TIME_DIVISOR: u32 = 10;
+const SHARE_INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// The limit on the memory for one broker's share of the source's groups: about 200,000.
 const LISTED_BYTES_MAX: usize = 20 << 20;
 const LISTED_OVERHEAD_BYTES: usize = 64;
@@ -34,19 +39,43 @@ const PARTITIONS_PER_REQUEST: usize = 2_000;
 /// The high watermark of each verified mirror, with the leader epoch of the record before it.
 type Ends = BTreeMap<TopicPartition, (i64, i32)>;
 
-pub(super) async fn run(context: Rc<LinkContext>) {
+/// The groups that one task copies.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum GroupType {
+    /// All that commit offsets.
+    Consumer,
+    Share,
+}
+
+impl GroupType {
+    const fn task(self) -> &'static str {
+        match self {
+            Self::Consumer => TASK,
+            Self::Share => "the offsets of share groups",
+        }
+    }
+}
+
+pub(super) async fn run(context: Rc<LinkContext>, kind: GroupType) {
     let shard = &context.shard;
     loop {
         shard.world.sleep(INTERVAL / 5).await;
-        note(shard, &context.name, TASK, sync(&context, Pass::Periodic).await);
-        if shard
-            .view
-            .image()
-            .links()
-            .mirrors_of(&context.name)
-            .all(|it| it.1.state != MirrorState::Promoting)
+        let (began, mut interval) = (shard.world.now(), INTERVAL * 4 / 5);
+        let result = sync_type(&context, kind, Pass::Periodic).await;
+        if kind == GroupType::Share && result.is_ok() {
+            interval = (shard.world.now().since(began) * SHARE_TIME_DIVISOR)
+                .clamp(interval, SHARE_INTERVAL_MAX);
+        }
+        note(shard, &context.name, kind.task(), result);
+        if kind == GroupType::Share
+            || shard
+                .view
+                .image()
+                .links()
+                .mirrors_of(&context.name)
+                .all(|it| it.1.state != MirrorState::Promoting)
         {
-            shard.world.sleep(INTERVAL * 4 / 5).await;
+            shard.world.sleep(interval).await;
         }
     }
 }
@@ -54,7 +83,7 @@ pub(super) async fn run(context: Rc<LinkContext>) {
 /// A group of the source, and the connection to its group coordinator there.
 struct SourceGroup {
     id: String,
-    is_share: bool,
+    kind: GroupType,
     connection: SourceConnection,
 }
 
@@ -62,7 +91,9 @@ struct SourceGroup {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Pass {
     Periodic,
-    /// Before a promotion, which must not leave out an offset.
+    /// Before a promotion begins, to fail while the clients are still on the source.
+    Precheck,
+    /// At the end of a promotion, which must not leave out an offset.
     Final,
     /// Only to find those that cannot be read.
     DryRun,
@@ -81,6 +112,16 @@ enum GroupError {
 
 /// Copies as much as possible, and returns the groups that have failed.
 pub(super) async fn sync(context: &LinkContext, pass: Pass) -> Result<Vec<Obstacle>, LinkError> {
+    let [consumers, shares] =
+        [GroupType::Consumer, GroupType::Share].map(|it| sync_type(context, it, pass));
+    Ok([shares.await?, consumers.await?].concat())
+}
+
+async fn sync_type(
+    context: &LinkContext,
+    kind: GroupType,
+    pass: Pass,
+) -> Result<Vec<Obstacle>, LinkError> {
     let LinkContext { shard, name, link, .. } = context;
     let has_mirrors =
         shard.view.image().links().mirrors_of(name).any(|it| !it.1.state.is_promoted());
@@ -93,19 +134,24 @@ pub(super) async fn sync(context: &LinkContext, pass: Pass) -> Result<Vec<Obstac
             .links
             .group_locks
             .borrow_mut()
-            .entry(name.clone())
+            .entry((name.clone(), kind.task()))
             .or_insert_with(|| Rc::new(Semaphore::new(1))),
     );
     let _turn = lock.acquire(1).await;
     let (mut owned, mut obstacles) = (Vec::new(), Vec::new());
-    let mut result = list(context, pass, &mut owned).await;
+    let mut result = list(context, kind, pass, &mut owned).await;
     let ends = &if owned.is_empty() { Ends::new() } else { verified_ends(context).await };
     let mut copies = stream::iter(&owned)
         .map(async |it| (&it.id, copy(context, it, ends, pass).await))
-        .buffer_unordered(CONCURRENT_GROUPS);
+        .buffer_unordered(match kind {
+            GroupType::Consumer => CONCURRENT_GROUPS,
+            GroupType::Share => CONCURRENT_SHARE_GROUPS,
+        });
     while let Some((id, copied)) = copies.next().await {
         let Err(error) = copied else { continue };
-        if pass == Pass::Final && !matches!(error, GroupError::Unsupported(_)) {
+        if matches!(pass, Pass::Precheck | Pass::Final)
+            && !matches!(error, GroupError::Unsupported(_))
+        {
             result = Err(LinkError::invalid(format!(
                 "cannot copy group {id:?}, which --groups can leave out: {error}"
             )));
@@ -119,6 +165,7 @@ pub(super) async fn sync(context: &LinkContext, pass: Pass) -> Result<Vec<Obstac
 /// Adds this broker's groups to `owned`. After an error, it has as many as could be found.
 async fn list(
     context: &LinkContext,
+    kind: GroupType,
     pass: Pass,
     owned: &mut Vec<SourceGroup>,
 ) -> Result<(), LinkError> {
@@ -128,18 +175,16 @@ async fn list(
         (&found.brokers, check_coordinators(context, &found, pass).await, 0);
     let list_one = async |address: &String| {
         let connection = source.shared(address).await?;
-        let [shares, others] =
-            connection.groups().await?.map(|it| context.select(it, &link.groups, ""));
-        Ok::<_, LinkError>((shares.await?, others.await?, connection))
+        let ids = connection.groups(kind == GroupType::Share).await?;
+        Ok::<_, LinkError>((context.select(ids, &link.groups, "").await?, connection))
     };
     let mut lists = stream::iter(brokers.values()).map(list_one).buffer_unordered(4);
     while let Some(listed) = lists.next().await {
-        let Ok((shares, ids, connection)) = listed else {
+        let Ok((ids, connection)) = listed else {
             result = result.and(listed.map(drop));
             continue;
         };
-        let shares = shares.into_iter().map(|id| (id, true));
-        for (id, is_share) in shares.chain(ids.into_iter().map(|id| (id, false))) {
+        for id in ids {
             shard.world.yield_if_needed().await;
             if pass != Pass::DryRun {
                 if groups::partition_of(shard, &id).is_none() {
@@ -158,7 +203,7 @@ async fn list(
             if bytes > LISTED_BYTES_MAX {
                 return Err(LinkError::invalid("the source has too many groups; use --groups"));
             }
-            owned.push(SourceGroup { id, is_share, connection: connection.clone() });
+            owned.push(SourceGroup { id, kind, connection: connection.clone() });
         }
     }
     result
@@ -204,26 +249,28 @@ async fn check_coordinators(
 
 async fn copy(
     context: &LinkContext,
-    SourceGroup { id: group, is_share, connection }: &SourceGroup,
+    SourceGroup { id: group, kind, connection }: &SourceGroup,
     ends: &Ends,
     pass: Pass,
 ) -> Result<(), GroupError> {
     let shard = &context.shard;
-    let committed = match is_share {
-        true => connection.share_offsets(group).await?,
-        false => connection.group_offsets(group, pass == Pass::Final).await?,
+    let committed = match kind {
+        GroupType::Share => connection.share_offsets(group).await?,
+        GroupType::Consumer => connection.group_offsets(group, pass == Pass::Final).await?,
     };
     let (image, mut topics, mut count, mut result) = (shard.view.image(), Vec::new(), 0, Ok(()));
-    let mut is_left_behind = false;
+    let (mut is_left_behind, mut seen) = (false, BTreeSet::new());
     let mut commit = async |topics| {
-        let stored = match is_share {
-            true => shares::mirrored::commit(shard, group, topics).await,
-            false => groups::mirrored::commit(shard, group, topics).await,
+        let stored = match kind {
+            GroupType::Share => {
+                shares::mirrored::commit(shard, group, topics, pass == Pass::Final).await
+            }
+            GroupType::Consumer => groups::mirrored::commit(shard, group, topics).await,
         };
         stored.map(|it| is_left_behind |= it).map_err(|code| match code {
             ErrorCode::InvalidGroupId => GroupError::Unsupported("its id is not valid here"),
             ErrorCode::GroupIdNotFound => GroupError::Unsupported("it has another type here"),
-            ErrorCode::NonEmptyGroup => GroupError::Unsupported("it has members here"),
+
             code => GroupError::Local(code),
         })
     };
@@ -244,7 +291,9 @@ async fn copy(
             for (index, offset, epoch, mut metadata) in
                 offsets.iter().filter(|it| it.1 >= 0).cloned()
             {
-                let Some(id) = scatter::find_in(known, index) else { continue };
+                let Some(id) = scatter::find_in(known, index).filter(|id| seen.insert(*id)) else {
+                    continue;
+                };
                 if metadata.len() > shard.groups.settings.metadata_bytes_max {
                     metadata = String::new();
                     result = Err(GroupError::Unsupported(
@@ -276,9 +325,14 @@ async fn copy(
         commit(topics).await?;
     }
     if is_left_behind {
-        return Err(GroupError::Unsupported(
-            "it has committed lower offsets here; delete the group here to copy the source's",
-        ));
+        return Err(GroupError::Unsupported(match kind {
+            GroupType::Consumer => {
+                "it has committed lower offsets here; delete the group here to copy the source's"
+            }
+            GroupType::Share => {
+                "it has read the mirror, and keeps start offsets that differ from the source's"
+            }
+        }));
     }
     result
 }

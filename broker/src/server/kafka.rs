@@ -114,7 +114,7 @@ const LOGGED_CLIENT_ID_BYTES_MAX: usize = 256;
 
 /// The largest request of an API other than Produce. Handlers copy and compare its strings without
 /// yielding. Those with the higher limit consist of numbers or of opaque bytes.
-const fn request_bytes_max(api: Api) -> usize {
+pub(in crate::server) const fn request_bytes_max(api: Api) -> usize {
     match api {
         Api::Fetch | Api::ShareFetch | Api::ShareAcknowledge | Api::SyncGroup => 16 << 20,
         _ => 4 << 20,

@@ -245,7 +245,10 @@ impl Admin {
             }
             let checked = async {
                 check_ready(&link)?;
-                self.sync_topics(name, &options.topics).await
+                self.sync_topics(name, &options.topics).await?;
+                self.on_all_brokers(name, LinkAction::CheckGroups, SYNC_TIMEOUT)
+                    .await
+                    .map_err(|it| it.to_string())
             };
             let Err(reason) = checked.await else { return Ok(()) };
             if world.now() >= deadline {

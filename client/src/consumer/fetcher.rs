@@ -311,7 +311,11 @@ impl Shared {
         });
         let before =
             self.parts.borrow()[id.0].last_batch.map(|it| LastBatch { confirmed_in, ..it });
-        self.parts.borrow_mut()[id.0].last_batch = last.or(before);
+        let before = before.filter(|it| it.generation == generation);
+        // Until a batch arrives, the position is known to be valid in the leader's epoch.
+        let initial =
+            LastBatch { generation, next: requested.offset, epoch: confirmed_in, confirmed_in };
+        self.parts.borrow_mut()[id.0].last_batch = last.or(before).or(Some(initial));
         let arrival = FetchOutcome {
             data: parsed.fetched.map(|fetched| (fetched, parsed.bytes)),
             next: parsed.next.unwrap_or(requested.offset).max(requested.offset),

@@ -125,11 +125,13 @@ impl Store {
                     tracing::warn!(%error, "failed to read {TOPIC}; loading it again from the start");
                 }
             }
-            last_error = error;
             self.is_loaded.store(false, Ordering::SeqCst);
             self.position.send_replace(0);
-            *self.state_mut() = State::default();
-            session.world.sleep(RELOAD_BACKOFF).await;
+            if error.is_some() {
+                *self.state_mut() = State::default();
+                session.world.sleep(RELOAD_BACKOFF).await;
+            }
+            last_error = error;
         }
     }
 
@@ -149,6 +151,8 @@ impl Store {
         let consumer = Consumer::new(&cluster, config);
         consumer.assign(TOPIC, 0, Seek::Earliest).await?;
         let mut known: Option<Leadership> = None;
+        // Requests in progress use the previous state until this one has reached `loaded_at`.
+        let (mut loading, mut loaded_at) = (self.state().last_offset.map(|_| State::default()), 0);
         loop {
             let topic = cluster.topic(TOPIC).await.ok();
             if topic.as_ref().is_some_and(|it| it.id() != topic_id) {
@@ -156,11 +160,13 @@ impl Store {
             }
             let epoch = topic.and_then(|it| Some(it.partition(0)?.leader_epoch));
             if let Some(epoch) = epoch.filter(|epoch| known.is_none_or(|it| it.epoch != *epoch)) {
-                let Ok(end) = Admin::new(&cluster).list_offset(TOPIC, 0, OffsetQuery::Latest).await
+                let Ok(end) =
+                    Admin::new(&cluster).list_offset(TOPIC, 0, OffsetQuery::LatestCommitted).await
                 else {
                     session.world.sleep(RETRY_BACKOFF).await;
                     continue;
                 };
+                loaded_at = end.offset.unwrap_or(0);
                 let is_mirror = end.leader_epoch < Some(epoch);
                 if known
                     .replace(Leadership { epoch, is_mirror })
@@ -170,8 +176,13 @@ impl Store {
                 }
             }
             let fetched = consumer.poll(Duration::ZERO).await?;
-            fetched.iter().for_each(|fetched| self.apply(fetched));
-            if let Some(position) = consumer.position(TOPIC, 0) {
+            fetched.iter().for_each(|fetched| self.apply(fetched, loading.as_mut()));
+            if let Some(position) = consumer.position(TOPIC, 0)
+                && (loading.is_none() || position >= loaded_at)
+            {
+                if let Some(loaded) = loading.take() {
+                    *self.state_mut() = loaded;
+                }
                 self.position.send_replace(position);
             }
             match fetched {
@@ -181,7 +192,7 @@ impl Store {
         }
     }
 
-    fn apply(&self, fetched: &Fetched) {
+    fn apply(&self, fetched: &Fetched, loading: Option<&mut State>) {
         let mut records = Vec::new();
         let mut last_offset = None;
         for record in fetched.records() {
@@ -199,7 +210,8 @@ impl Store {
                 Err(_) => {}
             }
         }
-        let mut state = self.state_mut();
+        let mut current = None;
+        let state = loading.unwrap_or_else(|| &mut **current.insert(self.state_mut()));
         records.into_iter().for_each(|record| state.apply(record));
         state.last_offset = last_offset.or(state.last_offset);
     }

@@ -91,6 +91,9 @@ pub struct ShareMemberDescription {
 /// A share group (KIP-932). See the module documentation.
 #[derive(Debug)]
 pub struct ShareGroup {
+    /// When a cluster link last found the group on its source, in milliseconds since the Unix
+    /// epoch. It is not stored.
+    pub renewed_ms: Option<i64>,
     id: Rc<str>,
     /// The group epoch, incremented when the membership or the assignment changes.
     epoch: i32,
@@ -134,6 +137,7 @@ impl ShareGroup {
             members: BTreeMap::new(),
             joined: 0,
             absent: 0,
+            renewed_ms: None,
             rejoining: BTreeSet::new(),
             loaded_at: Nanos::ZERO,
             member_count: 0,
@@ -413,11 +417,16 @@ impl ShareGroup {
         self.initialized_topics.contains_key(&topic)
     }
 
-    /// The number of [`Self::partitions`]. A deleted topic counts as one, because only its name
-    /// and id remain.
+    /// The number of partitions of the initialized topics. A deleted topic counts as one, because
+    /// only its name and id remain.
     pub fn partition_count(&self, topics: &dyn TopicCatalog) -> usize {
-        let counts = self.initialized_topics.iter();
-        counts.map(|(id, (_, count))| topics.name(*id).map_or(1, |_| *count as usize)).sum()
+        let count = |id: &TopicId| Some(topics.find(&topics.name(*id)?)?.1 as usize);
+        self.initialized_topics.keys().map(|id| count(id).unwrap_or(1)).sum()
+    }
+
+    /// The ids of the initialized topics.
+    pub fn topic_ids(&self) -> impl Iterator<Item = TopicId> {
+        self.initialized_topics.keys().copied()
     }
 
     /// Returns all partitions of the topics that the group has consumed.

@@ -4,6 +4,10 @@
 use std::ops::Range;
 
 use protocol::kafka::Api;
+use protocol::kafka::alter_share_group_offsets::{
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlterSharePartition,
+    AlterShareTopic,
+};
 use protocol::kafka::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };
@@ -160,10 +164,20 @@ fn s18_the_partitions_of_share_groups_count_against_the_memory() {
     if is_apache_kafka() {
         return;
     }
-    // A group counts 12,800 bytes for the partitions.
+    // A group counts 12,900 bytes for the partitions.
     let (mut server, mut client) = start(100, "group-memory-bytes = 30000");
     let joined = ["a", "b", "c", "a"].map(|group| share_heartbeat(&mut client, group, 0, "t"));
     assert_eq!(joined, [OK, OK, FULL, OK]);
+    let topics = vec![AlterShareTopic {
+        topic_name: "t",
+        partitions: vec![AlterSharePartition { partition_index: 0, start_offset: 0 }],
+    }];
+    let reset = client.call(
+        Api::AlterShareGroupOffsets,
+        0,
+        &AlterShareGroupOffsetsRequest { group_id: "c", topics },
+    );
+    assert_eq!(reset.read::<AlterShareGroupOffsetsResponse<'_>>().error_code, FULL);
 
     // A small group fills the shard, and the restart makes the coordinator forget the members.
     assert_eq!(commit(&mut client, "small", 0..50, 0), OK);

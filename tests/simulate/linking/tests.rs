@@ -1,10 +1,10 @@
 //! Scenarios of one mirrored partition: each reason to stop, promotions, and group offsets.
 
+mod share_groups;
+
 use std::ops::Range;
 
-use client::{
-    AcknowledgeType, Acks, ConfigChange, GroupOffset, RawConnection, ShareConfig, ShareConsumer,
-};
+use client::{Acks, ConfigChange, GroupOffset, RawConnection};
 use protocol::batch::Compression;
 use protocol::batch::builder::BatchBuilder;
 use protocol::kafka::produce::ProduceResponse;
@@ -53,20 +53,6 @@ impl Site {
             false => ClusterConfig::kafka(&self.bootstrap),
         };
         connect_to(&self.world, config).await
-    }
-
-    /// Accepts all records that the share group delivers, and returns their values.
-    async fn drain(&self, group: &str) -> Vec<u8> {
-        let join = async || {
-            ShareConsumer::join(&self.cluster, group, &["t"], ShareConfig::default()).await
-        };
-        let (consumer, mut values) = (eventually(&self.world, "a join", join).await, Vec::new());
-        while let Some(batch) = consumer.poll(15 * SECOND).await.unwrap() {
-            values.extend(batch.records().map(|it| it.0.value.unwrap()[7]));
-            consumer.acknowledge(&batch, AcknowledgeType::Accept).await.unwrap();
-        }
-        consumer.leave().await.unwrap();
-        values
     }
 
     async fn leader(&self) -> i32 {
@@ -430,7 +416,7 @@ fn a_forced_promotion_moves_every_group_into_the_log() {
 
 #[test]
 fn a_running_consumer_reads_the_records_that_replace_the_lost_ones() {
-    for is_native in [false, true] {
+    for (is_native, is_idle) in [(false, false), (true, false), (false, true)] {
         play(&[], async move |old, new| {
             let cluster = old.connect(is_native).await;
             let consumer = Consumer::new(&cluster, ConsumerConfig::default());
@@ -444,6 +430,10 @@ fn a_running_consumer_reads_the_records_that_replace_the_lost_ones() {
             };
             lose_tail(old, new).await;
             assert_eq!(read().await, Vec::from_iter(0..15));
+            if is_idle {
+                consumer.assign("t", 0, Seek::Latest).await.unwrap();
+                assert!(read().await.is_empty());
+            }
             old.link_to(new).await;
             old.check_stop(PartitionState::Diverged, 0..15, 10).await;
             assert_eq!(read().await, Vec::from_iter(20..30));
@@ -502,40 +492,6 @@ fn records_without_acknowledgements_wait_for_a_promotion() {
     }
 }
 
-#[test]
-fn a_share_group_continues_after_a_promotion_and_a_failback() {
-    for is_forced in [false, true] {
-        play(&[], async move |old, new| {
-            assert!(old.drain("queue").await.is_empty());
-            old.write(10..15).await;
-            assert_eq!(old.drain("queue").await, Vec::from_iter(10..15));
-            old.write(15..20).await;
-            new.until_caught_up().await;
-            new.promote(is_forced).await;
-            new.write(20..22).await;
-            assert_eq!(new.drain("queue").await, Vec::from_iter(15..22));
-            new.write(22..25).await;
-            old.link_to(new).await;
-            old.until_caught_up().await;
-            old.alter(LinkAction::BeginPromotion(Vec::new())).await;
-            assert_eq!(zip(old.drain("queue"), old.promote(false)).await.0, Vec::from_iter(22..25));
-        });
-    }
-}
-
-#[test]
-fn a_share_group_that_reads_the_mirror_keeps_its_own_offsets() {
-    play(&[], async |old, new| {
-        old.drain("queue").await;
-        old.write(10..15).await;
-        assert_eq!(new.drain("queue").await, Vec::from_iter(10..15));
-        old.write(15..20).await;
-        assert_eq!(old.drain("queue").await, Vec::from_iter(10..20));
-        new.promote(false).await;
-        assert_eq!(new.drain("queue").await, Vec::from_iter(15..20));
-    });
-}
-
 const COMPACTED: &[(&str, &str)] = &[
     ("cleanup.policy", "compact"),
     ("segment.ms", "500"),
@@ -569,5 +525,19 @@ fn a_source_whose_last_record_is_compacted_away_can_be_promoted() {
         for it in [new, late] {
             assert_eq!(it.promote(false).await.topics[0].partitions[0].end_offset, 11);
         }
+    });
+}
+
+#[test]
+fn a_mirror_copies_nothing_while_it_would_expire_what_the_source_keeps() {
+    play(&[("cleanup.policy", "compact,delete")], async |old, new| {
+        new.kill(&new.nodes[..1]);
+        old.set("cleanup.policy", "compact").await;
+        old.write(10..11).await;
+        new.until("an error", |it| {
+            it.end_offset == 10
+                && it.reason.as_ref().is_some_and(|it| it.contains("cleanup.policy"))
+        })
+        .await;
     });
 }

@@ -42,6 +42,7 @@ pub(super) async fn run(context: &GroupPartition, shard: &Rc<Shard>) {
                 expired_offsets(&shard.view.image(), group, world.wall_ms(), retention_ms, per_step)
             };
             delete_in_steps(context, shard, "expired", expired).await;
+            super::mirrored::expire_share_groups(shard, context, retention_ms).await;
             // A commit may have raced with the deletion of its topic, or a tombstone failed.
             must_retry = true;
         }

@@ -22,7 +22,8 @@ const RECORDS_PER_MEMBER: usize = 3;
 /// A group may grow to this size even if its shard has reached `group-memory-bytes`, so that large
 /// groups cannot lock small ones out. `groups-max` bounds the memory of these.
 const GUARANTEED_BYTES: usize = 8 << 10;
-/// The memory of the stored state and the lag of one partition of a share group.
+/// The memory of the stored state and the lag of one partition of a share group, without the group
+/// id in its key.
 const SHARE_PARTITION_BYTES: usize = 128;
 /// A heartbeat of a known member is measured only if it carries more bytes than this. Most carry
 /// just a client id, and a measurement visits every member of the group.
@@ -161,7 +162,7 @@ pub(super) fn admit_share_topics(
     let topics = names.iter().filter_map(|name| image.topic_by_name(name));
     let added = topics.filter(|topic| !share.has_topic(topic.id));
     let partitions: usize = added.map(|topic| topic.partitions.len()).sum();
-    grow(shard, context, group, partitions * SHARE_PARTITION_BYTES, false)
+    grow(shard, context, group, partitions * (SHARE_PARTITION_BYTES + id.len()), false)
 }
 
 /// Admits a commit, marks the offsets that it replaces, and returns the bytes that it adds. The
@@ -273,7 +274,7 @@ pub(super) fn measure_group(shard: &Shard, context: &GroupPartition, id: &str) {
     group.size.assignments = match &group.kind {
         GroupKind::Classic(classic) => classic.assignment_bytes(),
         GroupKind::Share(share) => {
-            share.partition_count(&*shard.view.image()) * SHARE_PARTITION_BYTES
+            share.partition_count(&*shard.view.image()) * (SHARE_PARTITION_BYTES + id.len())
         }
         GroupKind::Consumer(_) | GroupKind::Streams(_) => 0,
     };

@@ -11,6 +11,7 @@ use protocol::{ErrorCode, PartitionIndex, TopicPartition};
 
 use super::offset_requests::queue;
 use super::offsets::{NamedPartition, OffsetAndMetadata, Offsets};
+use super::state::GroupKind;
 use super::state::GroupPartition;
 use super::{CommitOffsets, TopicOffsets};
 use crate::coordinators::engine::with_coordinator;
@@ -90,6 +91,51 @@ pub(super) fn unrenewed_ms(
         true => now_ms.saturating_sub(mirror.since_ms),
         false => partition.progress.caught_up_ms.saturating_sub(found.commit_ms),
     })
+}
+
+/// Deletes the share groups that never had a member here, have only read-only mirrors, and that the
+/// source has not listed for `retention_ms`. As in [`unrenewed_ms`], its outages do not count.
+pub(super) async fn expire_share_groups(
+    shard: &Rc<Shard>,
+    context: &GroupPartition,
+    retention_ms: i64,
+) {
+    let ids = Vec::from_iter(
+        context
+            .machine
+            .groups
+            .borrow()
+            .keys()
+            .take_while(|_| shard.view.image().links().has_mirrors())
+            .cloned(),
+    );
+    let is_expired = |id: &Rc<str>| {
+        let (image, mut groups) = (shard.view.image(), context.machine.groups.borrow_mut());
+        let Some(GroupKind::Share(share)) = groups.get_mut(id).map(|it| &mut it.kind) else {
+            return false;
+        };
+        let renewed_ms = *share.renewed_ms.get_or_insert_with(|| shard.world.wall_ms());
+        let caught_up = share.topic_ids().filter_map(|id| image.topic(id)).map(|topic| {
+            let (mirror, first) = state_of(&image, &topic.name, 0)?;
+            (!mirror.state.is_promoted()).then_some(first.progress.caught_up_ms)
+        });
+        share.epoch() == 0
+            && caught_up.min().flatten() >= Some(renewed_ms.saturating_add(retention_ms))
+    };
+    for id in ids {
+        if is_expired(&id) {
+            match super::delete(shard, &id).await {
+                Ok(()) => tracing::info!(
+                    group = &*id,
+                    "deleted a share group that the source of its mirrors no longer has"
+                ),
+                Err(code) => {
+                    tracing::warn!(group = &*id, %code, "cannot delete an expired share group; the next check tries again");
+                }
+            }
+        }
+        shard.world.yield_if_needed().await;
+    }
 }
 
 /// Leaves the offsets that have changed or are due for renewal, and that no client has committed.

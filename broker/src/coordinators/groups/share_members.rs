@@ -1,5 +1,6 @@
 //! Routes ShareGroupHeartbeat requests and administrative requests to their share group.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -112,14 +113,6 @@ fn submit_heartbeat(
 ) -> Result<OneshotReceiver<ConsumerHeartbeatResult>, GroupError> {
     let group = request.group.clone();
     if request.epoch == 0 {
-        let image = shard.view.image();
-        let mut topics = request.topic_names.iter().flatten().filter_map(|it| image.topic_id(it));
-        if image.links().has_mirrors() && topics.any(|it| image.links().is_promoting(it)) {
-            return Err(GroupError {
-                code: ErrorCode::CoordinatorLoadInProgress,
-                message: "The group's offsets are being copied for the promotion of a mirror.",
-            });
-        }
         ensure_share_group(shard, context, &group)?;
         if is_locked(context, &group) {
             return Err(GroupError {
@@ -376,15 +369,16 @@ fn lock_empty(
 
 /// Adds (`Some`) or removes (`None`) initialized topics of a share group, and returns once the
 /// change is committed. Adding a topic creates the group if necessary. `lock` then holds the group.
+/// A cluster link passes none, and may add topics to a group with members.
 ///
 /// # Errors
-/// See [`ShareGroupLock::acquire`].
+/// Those of [`ShareGroupLock::acquire`], or the groups of the shard have reached a limit.
 pub(crate) async fn update_initialized_topics(
     shard: &Rc<Shard>,
-    (group, lock): (&str, &ShareGroupLock),
+    (group, lock): (&str, Option<&ShareGroupLock>),
     topics: Vec<(TopicId, Option<(String, u32)>)>,
 ) -> Result<(), ErrorCode> {
-    let (id, lock) = (group.to_owned(), Arc::downgrade(&lock.0));
+    let (id, lock) = (group.to_owned(), lock.map(|it| Arc::downgrade(&it.0)));
     with_coordinator(shard, group, move |owner_shard, context: Rc<GroupPartition>| async move {
         let (done, response) = oneshot();
         {
@@ -393,12 +387,19 @@ pub(crate) async fn update_initialized_topics(
             } else if topics.is_empty() && !context.machine.groups.borrow().contains_key(&*id) {
                 return Ok(());
             }
-            lock_empty(&owner_shard, &context, &id, lock)?;
+            let is_link = lock.is_none();
+            lock.map_or(Ok(()), |lock| lock_empty(&owner_shard, &context, &id, lock))?;
+            let names = BTreeSet::from_iter(
+                topics.iter().filter_map(|it| Some(Rc::from(&*it.1.as_ref()?.0))),
+            );
+            memory::admit_share_topics(&owner_shard, &context, &id, &Vec::from_iter(names))
+                .map_err(|it| it.code)?;
             let mut groups = context.machine.groups.borrow_mut();
             let Some(Group { kind: GroupKind::Share(share), .. }) = groups.get_mut(&*id) else {
                 return Err(ErrorCode::GroupIdNotFound);
             };
-            if topics.is_empty() {
+            share.renewed_ms = Some(owner_shard.world.wall_ms());
+            if topics.iter().all(|it| is_link && share.has_topic(it.0)) {
                 return Ok(());
             }
             for (topic, metadata) in topics {
@@ -407,6 +408,7 @@ pub(crate) async fn update_initialized_topics(
             }
             let records = share.encode_records();
             drop(groups);
+            memory::measure_group(&owner_shard, &context, &id);
             let completion =
                 Completion::Offsets { group: Rc::from(id), changes: Vec::new(), done: Some(done) };
             context.write(&owner_shard, records, completion);

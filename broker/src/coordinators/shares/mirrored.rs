@@ -1,87 +1,119 @@
 //! Stores the start offsets that a cluster link copies from the share groups of its source.
 
-use std::collections::BTreeMap;
+use std::cmp::Ordering;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use protocol::{ErrorCode, PartitionIndex, TopicPartition};
 
-use super::{ADMIN_CONCURRENCY, ADMIN_LEADER_EPOCH, SharePartitionKey, persister, set_start};
-use crate::coordinators::groups::{self, ShareGroupLock, TopicOffsets};
+use super::epochs::EpochStart;
+use super::{
+    ADMIN_LEADER_EPOCH, SharePartitionKey, ShareSnapshot, StateWrite, leader_epoch, persister,
+};
+use crate::coordinators::groups::{self, TopicOffsets};
 use crate::shard::Shard;
 
-/// What a copied start offset means for the stored state.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Update {
-    Due,
-    Unneeded,
-    /// A consumer of this cluster has read the partition, and is behind the source's.
-    Overridden,
+/// For how long a new mirror serves no share group. One whose members are already here would
+/// otherwise start at the end, before its offsets are copied.
+const FIRST_COPY_MS: i64 = 15_000;
+const CONCURRENT_PARTITIONS: usize = 16;
+/// How often a write is tried if the state changes concurrently.
+const ATTEMPTS: usize = 3;
+
+/// Whether a link is about to copy the first or the last start offsets of a partition.
+pub(super) fn awaits_copy(shard: &Shard, id: TopicPartition) -> bool {
+    let image = shard.view.image();
+    let age_ms = image.links().read_only(id.topic).map(|it| shard.world.wall_ms() - it.since_ms);
+    image.links().is_promoting(id.topic) || age_ms.is_some_and(|it| it.abs() < FIRST_COPY_MS)
 }
 
-async fn compare(
+/// The first offset at which a resync or promotion may have replaced the records that a state with
+/// this `history` describes.
+pub(super) fn position_max(
+    shard: &Shard,
+    id: TopicPartition,
+    history: &[EpochStart],
+) -> Option<i64> {
+    let written_in = history.last()?.leader_epoch;
+    shard.view.image().links().partition(id)?.position_max(|it| it.epoch.get() > written_in)
+}
+
+/// Stores a start offset, unless a consumer of this cluster has read the partition. Returns how
+/// that consumer's offset compares with `start`, and otherwise `Equal`.
+///
+/// The group may have members. If a partition leader loads the state meanwhile, the state epoch
+/// fences this write.
+async fn store(
     shard: &Rc<Shard>,
-    group: &str,
-    partition: TopicPartition,
+    key: &SharePartitionKey,
     start: i64,
-) -> Result<Update, ErrorCode> {
-    let key = SharePartitionKey { group: Arc::from(group), partition };
-    let state = persister::read(shard, &key, ADMIN_LEADER_EPOCH).await?;
-    let (image, stored) = (shard.view.image(), state.snapshot.map(|it| it.start));
-    let Some(mirror) = image.links().partition(partition).filter(|it| it.promotion.is_none())
-    else {
-        return Ok(Update::Unneeded);
-    };
-    // A reset stores one epoch, and a mirror's leader also those of its batches. The leaders from
-    // before an adoption have lower epochs than the source.
-    let is_local = matches!(&state.epoch_history[..], [_, .., own] if own.leader_epoch > mirror.progress.source_epoch.get());
-    let written_in = state.epoch_history.last().map_or(i32::MAX, |it| it.leader_epoch);
-    let is_rewound = mirror.position_max(|it| it.epoch.get() > written_in).is_some();
-    Ok(match is_local {
-        true if stored < Some(start) => Update::Overridden,
-        false if stored != Some(start) || is_rewound => Update::Due,
-        _ => Update::Unneeded,
-    })
+) -> Result<Ordering, ErrorCode> {
+    for _ in 0..ATTEMPTS {
+        let state = persister::read(shard, key, ADMIN_LEADER_EPOCH).await?;
+        let (image, stored) = (shard.view.image(), state.snapshot.map_or(0, |it| it.start));
+        let Some(mirror) =
+            image.links().partition(key.partition).filter(|it| it.promotion.is_none())
+        else {
+            return Ok(Ordering::Equal);
+        };
+        // A reset stores one epoch, and a mirror's leader also those of its batches. The leaders
+        // from before an adoption have lower epochs than the source.
+        if matches!(&state.epoch_history[..], [_, .., own] if own.leader_epoch > mirror.progress.source_epoch.get())
+        {
+            return Ok(stored.cmp(&start));
+        }
+        // After an unclean election, the source reports the old offset until a member reads again.
+        let rewound = position_max(shard, key.partition, &state.epoch_history)
+            .map_or(stored, |it| it.min(stored));
+        if (rewound..=stored).contains(&start) && !state.epoch_history.is_empty() {
+            return Ok(Ordering::Equal);
+        }
+        let write = StateWrite {
+            leader_epoch: ADMIN_LEADER_EPOCH,
+            state_epoch: state.epoch,
+            snapshot: ShareSnapshot { start, batches: Vec::new() },
+            epoch_history: vec![EpochStart {
+                leader_epoch: leader_epoch(shard, key.partition)?,
+                start_offset: start,
+            }],
+        };
+        match persister::write(shard, key, write).await {
+            Err(ErrorCode::FencedStateEpoch) => {}
+            result => return result.map(|()| Ordering::Equal),
+        }
+    }
+    // A client that keeps resetting the group must not hold up a promotion.
+    Ok(Ordering::Less)
 }
 
-/// Resets a share group to the copied offsets, and creates it if necessary. Returns whether a lower
-/// offset stays because of this cluster's consumers.
+/// Sets the start offsets of a share group, and creates it if necessary. Returns whether a lower
+/// offset stays because of this cluster's clients, or with `reports_higher`, any other offset.
 ///
 /// # Errors
-/// `NonEmptyGroup` if it has members here, `GroupIdNotFound` if it has another type, or that of a
-/// group coordinator or share coordinator.
+/// `GroupIdNotFound` if the group has another type; a limit is reached; or a group coordinator or
+/// share coordinator is not available.
 pub(crate) async fn commit(
     shard: &Rc<Shard>,
     group: &str,
     topics: Vec<TopicOffsets>,
+    reports_higher: bool,
 ) -> Result<bool, ErrorCode> {
-    let starts = BTreeMap::from_iter(topics.iter().flat_map(|it| {
+    // Like added partitions, those without a copied offset start at 0.
+    let known = topics.iter().map(|it| (it.topic_id, Some((it.topic.clone(), 0))));
+    groups::update_initialized_topics(shard, (group, None), known.collect()).await?;
+    let starts = topics.iter().flat_map(|it| {
         it.partitions.iter().filter_map(|(index, start, ..)| {
             Some((
                 TopicPartition { topic: it.topic_id, index: PartitionIndex::new(*index)? },
                 *start,
             ))
         })
-    }));
-    let compared = stream::iter(&starts).map(|(id, start)| compare(shard, group, *id, *start));
-    let updates: Vec<_> = compared.buffered(ADMIN_CONCURRENCY).try_collect().await?;
-    if updates.contains(&Update::Due) {
-        // Like added partitions, those without a copied offset start at 0.
-        let known = topics.into_iter().map(|it| (it.topic_id, Some((it.topic, 0))));
-        let lock = &ShareGroupLock::default();
-        groups::update_initialized_topics(shard, (group, lock), known.collect()).await?;
-        let due = starts.into_iter().zip(&updates).filter(|it| *it.1 == Update::Due);
-        let reset = async |(id, start)| {
-            // A member may have come and gone before the group was locked.
-            match compare(shard, group, id, start).await? {
-                Update::Due => set_start(shard, (group, lock), id, start).await,
-                Update::Unneeded | Update::Overridden => Ok(()),
-            }
-        };
-        stream::iter(due.map(|it| Ok(it.0)))
-            .try_for_each_concurrent(ADMIN_CONCURRENCY, reset)
-            .await?;
-    }
-    Ok(updates.contains(&Update::Overridden))
+    });
+    let group = Arc::from(group);
+    let stored = stream::iter(starts).map(async |(partition, start)| {
+        store(shard, &SharePartitionKey { group: Arc::clone(&group), partition }, start).await
+    });
+    let orders: Vec<_> = stored.buffered(CONCURRENT_PARTITIONS).try_collect().await?;
+    Ok(orders.iter().any(|it| it.is_lt() || reports_higher && it.is_gt()))
 }

@@ -169,8 +169,7 @@ impl SharePartition {
     async fn load(&self, shard: &Rc<Shard>) -> Result<Window, ErrorCode> {
         let current = shard.world.timeout(LOG_WAIT_MAX, self.partition.until_current()).await;
         current.map_err(|_elapsed| ErrorCode::NotLeaderOrFollower)?;
-        // The link has yet to copy the group's last start offset.
-        if shard.view.image().links().is_promoting(self.partition.id.topic) {
+        if super::mirrored::awaits_copy(shard, self.partition.id) {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         let epoch = self.partition.epoch().get();
@@ -209,13 +208,7 @@ impl SharePartition {
         // after a read make finished records deliverable again.
         let log = &self.partition.log;
         let end = end.unwrap_or_else(|| log.log_end_offset().get());
-        let written_in = epoch_history.last().map_or(i32::MAX, |it| it.leader_epoch);
-        let rewound = shard
-            .view
-            .image()
-            .links()
-            .partition(self.partition.id)
-            .and_then(|it| it.position_max(|it| it.epoch.get() > written_in));
+        let rewound = super::mirrored::position_max(shard, self.partition.id, &epoch_history);
         let end = end.min(rewound.unwrap_or(end));
         let start = tiered::log_start(shard, log);
         window.clamp_to_log(start, end.max(start));

@@ -42,8 +42,8 @@ pub(crate) struct LinkStates {
     pub(crate) obstacles: RefCell<BTreeMap<(String, &'static str), Vec<Obstacle>>>,
     /// On shard 0: until when each link has used up its byte rate.
     pub(crate) throttled_until: RefCell<BTreeMap<String, Nanos>>,
-    /// On shard 0: held from reading a link's group offsets to committing them.
-    pub(crate) group_locks: RefCell<BTreeMap<String, Rc<Semaphore>>>,
+    /// On shard 0: held from reading a link's group offsets to committing them, by link and task.
+    pub(crate) group_locks: RefCell<BTreeMap<(String, &'static str), Rc<Semaphore>>>,
 }
 
 impl Default for LinkStates {

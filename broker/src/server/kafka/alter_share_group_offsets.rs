@@ -42,7 +42,7 @@ pub(super) async fn handle(
     let lock = groups::ShareGroupLock::default();
     let allowed = match authorizer.authorize(Operation::Read, ResourceType::Group, group) {
         true if group.is_empty() => Err(ErrorCode::InvalidGroupId),
-        true => groups::update_initialized_topics(shard, (group, &lock), noted).await,
+        true => groups::update_initialized_topics(shard, (group, Some(&lock)), noted).await,
         false => Err(ErrorCode::GroupAuthorizationFailed),
     };
     if let Err(error_code) = allowed {

@@ -55,7 +55,8 @@ pub(super) async fn handle(
             Some(_) if read.is_empty() => Ok(()),
             Some(id) => match shares::delete_state(shard, (group, &lock), read).await {
                 Ok(()) => {
-                    groups::update_initialized_topics(shard, (group, &lock), vec![(id, None)]).await
+                    groups::update_initialized_topics(shard, (group, Some(&lock)), vec![(id, None)])
+                        .await
                 }
                 Err(code) => Err(code),
             },

@@ -87,28 +87,22 @@ pub(super) fn needs_preparation(request: &Request) -> bool {
     request.version.number < RECORD_BATCH_VERSION
         || request.is_large() && has_many_topics(request)
         || needs_validation(request)
-        || request.shard.view.image().links().has_mirrors() && awaits_promotion(request)
+        || request.shard.view.image().links().has_mirrors() && !held_partitions(request).is_empty()
 }
 
+/// The partitions for whose promotion a request must wait.
 #[cold]
-fn awaits_promotion(request: &Request) -> bool {
+fn held_partitions(request: &Request) -> Vec<TopicPartition> {
     let image = request.shard.view.image();
-    unacknowledged_partitions(request, &image).any(|id| promotion::is_pending(&image, id))
-}
-
-/// The partitions of a request with `acks=0`, and none of any other request.
-fn unacknowledged_partitions(
-    request: &Request,
-    image: &Image,
-) -> impl Iterator<Item = TopicPartition> {
     let body =
         ProduceWalk::new(&mut request.body(), request.version).ok().filter(|it| it.acks == 0);
-    body.into_iter().flat_map(|it| it.topics()).flat_map(move |topic| {
-        let id = find_topic(request, image, &topic).map(|it| it.id);
+    let partitions = body.into_iter().flat_map(|it| it.topics()).flat_map(|topic| {
+        let id = find_topic(request, &image, &topic).map(|it| it.id);
         topic.partitions().filter_map(move |it| {
             Some(TopicPartition { topic: id?, index: PartitionIndex::new(it.index)? })
         })
-    })
+    });
+    partitions.filter(|id| promotion::is_pending(&image, *id)).collect()
 }
 
 fn has_many_topics(request: &Request) -> bool {
@@ -131,9 +125,15 @@ pub(super) async fn prepare_and_handle(
     mut request: Request,
     authorizer: Authorizer,
 ) -> RequestOutcome {
-    if let Some(image) = Some(request.shard.view.image()).filter(|it| it.links().has_mirrors()) {
-        promotion::wait(&request.shard, &authorizer, unacknowledged_partitions(&request, &image))
+    if request.shard.view.image().links().has_mirrors()
+        && let held = held_partitions(&request)
+        && !held.is_empty()
+    {
+        promotion::wait(&request.shard, &authorizer, &request.caller, request.frame.len(), held)
             .await;
+        if request.caller.stats.is_revoked.get() {
+            return RequestOutcome::NoResponse;
+        }
     }
     let mut errors = Vec::new();
     if request.version.number < RECORD_BATCH_VERSION {

@@ -26,7 +26,7 @@ use super::{NativeError, Request};
 use crate::partitions::response::EncodedResponse;
 use crate::server::kafka::{
     RequestError, add_partitions_to_txn, describe_share_group_offsets, is_tunneled, list_offsets,
-    serve_tunneled, share_group_describe, share_group_state, write_txn_markers,
+    request_bytes_max, serve_tunneled, share_group_describe, share_group_state, write_txn_markers,
 };
 use crate::shard::membership;
 use crate::shard::peers::FRESH_CALL_WINDOW;
@@ -44,6 +44,10 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<EncodedResponse, Nat
     let Some((api, version)) = api.zip(version) else { return Err(unknown(call)) };
     let (shard, body) = (request.shard, request.frame.payload());
     if is_tunneled(api) {
+        if body.len() > request_bytes_max(api) {
+            let message = "the request exceeds the size limit of its API";
+            return Err(NativeError::rejected(ErrorCode::InvalidRequest, message));
+        }
         let body = request.bytes.slice_ref(body);
         let result = serve_tunneled(request.connection, (api, version), body).await;
         let to_error = |error: RequestError| {

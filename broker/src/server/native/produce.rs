@@ -53,7 +53,18 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<RequestOutcome, Nati
         None => BatchOrigin::Client,
     };
     if acks == Some(Acks::None) && shard.view.image().links().has_mirrors() {
-        Box::pin(promotion::wait(shard, &request.authorizer, body.batches().map(|it| it.0))).await;
+        let held = Vec::from_iter(
+            body.batches()
+                .map(|it| it.0)
+                .filter(|id| promotion::is_pending(&shard.view.image(), *id)),
+        );
+        let (caller, bytes) = (request.connection.caller(), request.bytes.len());
+        if !held.is_empty() {
+            Box::pin(promotion::wait(shard, &request.authorizer, &caller, bytes, held)).await;
+        }
+        if caller.stats.is_revoked.get() {
+            return Ok(RequestOutcome::NoResponse);
+        }
     }
     let schema_ids = &shard.view.schema_ids;
     if schema_ids.is_used()

@@ -303,13 +303,10 @@ impl SourceConnection {
         self.0.list_acls_up_to(&AclFilter::default(), 2 * RESPONSE_BYTES_MAX).await
     }
 
-    /// Lists the groups that this broker coordinates: first the share groups, then the others.
-    pub async fn groups(&self) -> Result<[Vec<String>; 2], ClientError> {
-        let mut ids = [Vec::new(), Vec::new()];
-        for it in self.0.list_groups().await? {
-            ids[usize::from(it.protocol_type != "share")].push(it.id);
-        }
-        Ok(ids)
+    /// Lists the share groups that this broker coordinates, or all others.
+    pub async fn groups(&self, shares: bool) -> Result<Vec<String>, ClientError> {
+        let all = self.0.list_groups().await?.into_iter();
+        Ok(all.filter(|it| (it.protocol_type == "share") == shares).map(|it| it.id).collect())
     }
 
     /// Returns the broker that would coordinate a group.
@@ -318,7 +315,7 @@ impl SourceConnection {
     }
 
     /// Returns the start offsets of a share group that this broker coordinates, by topic (KIP-932).
-    /// A partition without one has 0, because Kafka stores none before the first acknowledgement.
+    /// A partition without one has -1.
     pub async fn share_offsets(
         &self,
         group_id: &str,
@@ -339,7 +336,7 @@ impl SourceConnection {
             let offsets = topic.partitions.iter().map(|it| {
                 outcome(Some((
                     it.error_code,
-                    (it.partition_index, it.start_offset.max(0), -1, String::new()),
+                    (it.partition_index, it.start_offset, -1, String::new()),
                 )))
             });
             (topic.topic_name.to_owned(), offsets.collect())

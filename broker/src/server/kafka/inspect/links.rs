@@ -52,7 +52,10 @@ pub(super) async fn alter(
         LinkAction::FinishPromotion(topics, None) => ("force the promotion of", topics),
         LinkAction::Resync(topics) => ("resync", topics),
         // A link does the same by itself.
-        LinkAction::SyncTopics | LinkAction::SyncGroups | LinkAction::StoreProgress => {
+        LinkAction::SyncTopics
+        | LinkAction::SyncGroups
+        | LinkAction::CheckGroups
+        | LinkAction::StoreProgress => {
             return admin::apply(&request.shard, name, action).await;
         }
     };
