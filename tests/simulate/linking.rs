@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use client::{
-    Admin, Cluster, ClusterConfig, Consumer, ConsumerConfig, Isolation, OffsetQuery, Producer,
-    ProducerConfig, PromotionOptions, Record, Seek,
+    Admin, Cluster, ClusterConfig, Consumer, ConsumerConfig, GroupOffset, Isolation, OffsetQuery,
+    Producer, ProducerConfig, PromotionOptions, Record, Seek,
 };
 use futures_lite::future::{or, zip};
 use inspect::links::{
@@ -51,6 +51,7 @@ impl Site {
         machines.only_coordinator = Some(number);
         machines.settings = vec![
             ("offsets.topic.num.partitions", 3),
+            ("share.coordinator.state.topic.num.partitions", 3),
             ("offsets.retention.minutes", 5),
             ("offsets.retention.check.interval.ms", 5_000),
             ("log.retention.check.interval.ms", 1_000),
@@ -145,6 +146,14 @@ impl Site {
         })
         .await;
         self.until("a committed promotion", |it| it.state == PartitionState::Promoted).await
+    }
+
+    async fn reset_share_group(&self, topic: &str, offset: i64) {
+        let offsets = [GroupOffset { topic: topic.into(), partition: 0, offset }];
+        eventually(&self.world, "a reset", async || {
+            self.admin.set_share_offsets("queue", &offsets).await
+        })
+        .await;
     }
 
     fn set_cut(&self, other: &Self, is_cut: bool) {
@@ -345,6 +354,7 @@ pub(crate) async fn simulate(sim: Sim, world: World) -> Totals {
     }
     history.write_during(&old, old.pause_randomly(3_000)).await;
     new.link_to(&old).await;
+    old.reset_share_group(TOPICS[1], 0).await;
     let (ids, mut seen) = (old.topic_ids().await, Vec::new());
     let faults = async {
         for _ in 0..5 {
@@ -390,6 +400,15 @@ pub(crate) async fn simulate(sim: Sim, world: World) -> Totals {
         old.pause_randomly(2_000).await;
     };
     history.write_during(&old, failure).await;
+    let finished = history
+        .acknowledged
+        .borrow()
+        .values()
+        .filter(|it| it.0 == 1)
+        .map(|it| it.1)
+        .max()
+        .unwrap_or(0);
+    old.reset_share_group(TOPICS[1], finished).await;
     let disruption = async {
         new.pause_randomly(if is_forced { 30 } else { 3_000 }).await;
         new.disrupt().await;
@@ -403,6 +422,12 @@ pub(crate) async fn simulate(sim: Sim, world: World) -> Totals {
     new.until_whole().await;
     history.write_during(&new, world.sleep(3 * SECOND)).await;
     history.check(&new).await;
+    if !is_forced {
+        let copied =
+            eventually(&world, "a share group", async || new.admin.share_offsets("queue").await)
+                .await;
+        assert_eq!(copied[0].start, Some(finished), "the share group has another start offset");
+    }
 
     new.set_cut(&old, false);
     // An empty log cannot be compared with its new source, and must get all of that one's records.

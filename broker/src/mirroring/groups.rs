@@ -289,7 +289,7 @@ async fn copy(
         for offsets in offsets.chunks(PARTITIONS_PER_REQUEST) {
             let mut partitions = Vec::new();
             for (index, offset, epoch, mut metadata) in
-                offsets.iter().filter(|it| it.1 >= 0).cloned()
+                offsets.iter().filter(|it| it.1 >= 0 || *kind == GroupType::Share).cloned()
             {
                 let Some(id) = scatter::find_in(known, index).filter(|id| seen.insert(*id)) else {
                     continue;

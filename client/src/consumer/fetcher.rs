@@ -231,6 +231,14 @@ impl Shared {
                 }
                 Some(found) => {
                     self.positions.borrow_mut().looked_up(*id, *generation, found.offset.max(0));
+                    // A mirror's batches have lower epochs than its leader, so only this one shows
+                    // a truncation.
+                    if requested.timestamp == LATEST && found.leader_epoch >= 0 {
+                        let (generation, next, epoch) =
+                            (*generation, found.offset, found.leader_epoch);
+                        self.parts.borrow_mut()[id.0].last_batch =
+                            Some(LastBatch { generation, next, epoch, confirmed_in: epoch });
+                    }
                 }
             }
         }

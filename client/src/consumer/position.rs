@@ -22,8 +22,9 @@ pub enum Seek {
 }
 
 /// What a consumer does when its fetch offset is out of range or its topic was recreated, like
-/// Kafka's `auto.offset.reset`. After a log truncation (KIP-320), a consumer that uses the Kafka
-/// protocol continues where the log was truncated, unless this is [`Self::Fail`].
+/// Kafka's `auto.offset.reset`. After a log truncation (KIP-320), a running consumer continues
+/// where the log was truncated, unless this is [`Self::Fail`]. Committed offsets have no leader
+/// epoch, so a truncation between a commit and the next assignment is not detected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum OutOfRange {
     /// Reset to the log start offset.

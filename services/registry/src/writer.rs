@@ -326,6 +326,9 @@ impl From<TransactionError> for AppendError {
 impl From<SendError> for AppendError {
     fn from(error: SendError) -> Self {
         match error {
+            SendError::Rejected { code: ErrorCode::PolicyViolation, .. } => {
+                Self::Fatal(error!(NOT_PERMITTED, "Cannot write to {TOPIC}: {error}"))
+            }
             SendError::Rejected { code: ErrorCode::MessageTooLarge, .. } => {
                 Self::Fatal(error!(TOO_LARGE, "The schema is too large for {TOPIC}: {error}"))
             }

@@ -4,7 +4,7 @@ mod share_groups;
 
 use std::ops::Range;
 
-use client::{Acks, ConfigChange, GroupOffset, RawConnection};
+use client::{Acks, ConfigChange, RawConnection};
 use protocol::batch::Compression;
 use protocol::batch::builder::BatchBuilder;
 use protocol::kafka::produce::ProduceResponse;

@@ -120,7 +120,8 @@ pub(super) async fn expire_share_groups(
             (!mirror.state.is_promoted()).then_some(first.progress.caught_up_ms)
         });
         share.epoch() == 0
-            && caught_up.min().flatten() >= Some(renewed_ms.saturating_add(retention_ms))
+            && caught_up.min().unwrap_or(Some(shard.world.wall_ms()))
+                >= Some(renewed_ms.saturating_add(retention_ms))
     };
     for id in ids {
         if is_expired(&id) {

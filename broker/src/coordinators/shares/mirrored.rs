@@ -15,7 +15,7 @@ use crate::coordinators::groups::{self, TopicOffsets};
 use crate::shard::Shard;
 
 /// For how long a new mirror serves no share group. One whose members are already here would
-/// otherwise start at the end, before its offsets are copied.
+/// otherwise read all records again, before its offsets are copied.
 const FIRST_COPY_MS: i64 = 15_000;
 const CONCURRENT_PARTITIONS: usize = 16;
 /// How often a write is tried if the state changes concurrently.
@@ -51,6 +51,11 @@ async fn store(
 ) -> Result<Ordering, ErrorCode> {
     for _ in 0..ATTEMPTS {
         let state = persister::read(shard, key, ADMIN_LEADER_EPOCH).await?;
+        // Kafka reports -1 before the first acknowledgement, but also after an error.
+        if start < 0 && state.snapshot.is_some() {
+            return Ok(Ordering::Equal);
+        }
+        let start = start.max(0);
         let (image, stored) = (shard.view.image(), state.snapshot.map_or(0, |it| it.start));
         let Some(mirror) =
             image.links().partition(key.partition).filter(|it| it.promotion.is_none())
@@ -66,7 +71,8 @@ async fn store(
         // After an unclean election, the source reports the old offset until a member reads again.
         let rewound = position_max(shard, key.partition, &state.epoch_history)
             .map_or(stored, |it| it.min(stored));
-        if (rewound..=stored).contains(&start) && !state.epoch_history.is_empty() {
+        let is_copy = matches!(&state.epoch_history[..], [only] if only.start_offset == stored);
+        if is_copy && (rewound..=stored).contains(&start) {
             return Ok(Ordering::Equal);
         }
         let write = StateWrite {

@@ -92,5 +92,18 @@ fn a_share_group_is_described_at_the_offset_to_which_a_resync_rewinds_it() {
         old.link_to(new).await;
         old.check_stop(PartitionState::Diverged, 0..15, 10).await;
         assert_eq!(old.admin.share_offsets("queue").await.unwrap()[0].start, Some(10));
+        new.reset_share_group("t", 12).await;
+        old.promote(false).await;
+        assert_eq!(old.drain("queue").await, Vec::from_iter(22..30));
+    });
+}
+
+#[test]
+fn a_share_group_that_was_not_copied_yet_skips_nothing() {
+    play(&[], async |old, new| {
+        new.set_paused(true).await;
+        old.reset_share_group("t", 5).await;
+        old.world.sleep(15 * SECOND).await;
+        assert_eq!(new.drain("queue").await, Vec::from_iter(0..10));
     });
 }
