@@ -225,7 +225,7 @@ impl Balancing {
         if let Some(left) = view.maintenance(id) {
             Condition::Maintenance(left)
         } else if is_down(&view.image, id) {
-            left(history.failed_at.or(Some(view.since)), config.rebuild_delay)
+            left(Some(self.rebuild_delay_start(view, &history)), config.rebuild_delay)
                 .map_or(Condition::Lost, Condition::Down)
         } else if view.image.is_cordoned(id) {
             Condition::Cordoned
@@ -239,6 +239,18 @@ impl Balancing {
             left(history.restarted_at, config.settle_time())
                 .map_or(Condition::Active, Condition::Restarted)
         }
+    }
+
+    /// Brokers that failed together, as in one rack, return one after the other. After an outage
+    /// that outlasted the delay, each return therefore starts the delay of the others again.
+    fn rebuild_delay_start(&self, view: &View, down: &BrokerHistory) -> Nanos {
+        let (failed_at, delay) = (down.failed_at.unwrap_or(view.since), view.config.rebuild_delay);
+        let returns = self.brokers.values().filter_map(|other| {
+            let also_at = other.failed_at.unwrap_or(view.since);
+            let is_together = also_at.max(failed_at).since(also_at.min(failed_at)) < delay;
+            other.restarted_at.filter(|at| is_together && *at > also_at + delay)
+        });
+        returns.fold(failed_at, Nanos::max)
     }
 
     /// The size of a partition, if a leader has reported it.

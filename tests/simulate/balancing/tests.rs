@@ -205,7 +205,11 @@ fn restarts_flapping_maintenance_and_a_lost_rack_start_no_copy() {
             it.sleep(seconds).await;
             let report = it.until("a report", |_| true).await;
             assert_eq!(it.replicas().await, before, "{brokers:?}");
-            brokers.iter().for_each(|id| it.start(*id));
+            for (index, id) in brokers.iter().enumerate() {
+                it.sleep(index as u64 * REBUILD_DELAY / 2).await;
+                assert_eq!(it.replicas().await, before, "before broker {id} returns");
+                it.start(*id);
+            }
             it.until_all("in sync", |_| true).await;
             report
         };
