@@ -120,7 +120,7 @@ corelog() { command "$CORELOG_BIN" "$@"; }
 # records TOPIC [OPTION...]: prints the records that are in a topic now.
 records() { corelog consume "$@" --exit --quiet; }
 
-# Starts a broker on free ports, and exports CORELOG_BOOTSTRAP and CORELOG_REGISTRY.
+# start_corelog [FLAG...]: starts a broker on free ports, and exports CORELOG_BOOTSTRAP and CORELOG_REGISTRY.
 start_corelog() {
     if [ -z "${CORELOG_BIN:-}" ]; then
         step "Building Corelog; set CORELOG_BIN to use an existing binary"
@@ -130,7 +130,7 @@ start_corelog() {
     fi
     step "Starting Corelog"
     start corelog "$CORELOG_BIN" dev --dir "$work/corelog" --shards 1 \
-        --{kafka,native,admin,registry,console}=127.0.0.1:0
+        --{kafka,native,admin,registry,console}=127.0.0.1:0 "$@"
     wait_until "the broker is ready" grep '^ready' "$work/corelog.out"
     CORELOG_BOOTSTRAP=$(grep -oP 'kafka \K[0-9.:]+' "$work/corelog.out")
     CORELOG_REGISTRY=$(grep -oP 'schema registry listening on \K\S+' "$work/corelog.log")

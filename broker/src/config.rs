@@ -319,6 +319,8 @@ pub struct FileConfig {
     pub listeners: Vec<FileListener>,
     /// The schema registry of this broker.
     pub registry: FileRegistry,
+    /// The Iceberg service of this broker, which has the same keys as the registry.
+    pub iceberg: FileRegistry,
     /// The web console of this broker.
     pub console: FileConsole,
     /// The memory limit of the process that runs the registry and the console, such as `1GiB`. The

@@ -22,9 +22,10 @@ mod commands {
     pub(crate) mod produce;
     pub(crate) mod profile;
     pub(crate) mod quota;
-    pub(crate) mod registry;
     pub(crate) mod schema;
     pub(crate) mod server;
+    pub(crate) mod service;
+    pub(crate) mod table;
     pub(crate) mod tier;
     pub(crate) mod topic;
     pub(crate) mod transaction;
@@ -43,6 +44,8 @@ mod support {
     pub(crate) mod console;
     pub(crate) mod demo;
     pub(crate) mod error;
+    pub(crate) mod http_service;
+    pub(crate) mod iceberg;
     pub(crate) mod input;
     pub(crate) mod instant;
     pub(crate) mod latency_summary;
@@ -58,7 +61,6 @@ mod support {
     pub(crate) mod profiles;
     pub(crate) mod progress;
     pub(crate) mod reassignment;
-    pub(crate) mod registry;
     pub(crate) mod registry_client;
     pub(crate) mod reports;
     pub(crate) mod serve;
@@ -95,9 +97,10 @@ use crate::commands::manual::{self, CompletionsArgs, ManArgs};
 use crate::commands::produce::{self, ProduceArgs};
 use crate::commands::profile::{self, ProfileCommand};
 use crate::commands::quota::{self, QuotaCommand};
-use crate::commands::registry::{self, RegistryArgs};
 use crate::commands::schema::{self, SchemaArgs};
 use crate::commands::server::{self, ServerArgs};
+use crate::commands::service::{self, IcebergArgs, RegistryArgs};
+use crate::commands::table::{self, TableCommand};
 use crate::commands::tier::{self, TierCommand};
 use crate::commands::topic::{self, TopicCommand};
 use crate::commands::transaction::{self, TransactionCommand};
@@ -139,6 +142,8 @@ enum Command {
     Broker(BrokerArgs),
     /// Run a schema registry for a Corelog or Apache Kafka cluster.
     Registry(RegistryArgs),
+    /// Run the service that writes topics to Iceberg tables and serves their catalog.
+    Iceberg(IcebergArgs),
     /// Run the web console for one or several Corelog or Apache Kafka clusters.
     Console(ConsoleCommandArgs),
     /// Save connection settings under a name, and choose the default.
@@ -189,6 +194,9 @@ enum Command {
     /// Restore a lost cluster from its object store, and find missing or orphaned objects.
     #[command(subcommand, arg_required_else_help = true)]
     Tier(TierCommand),
+    /// List, resume and drop the Iceberg tables of topics.
+    #[command(subcommand, arg_required_else_help = true)]
+    Table(TableCommand),
     /// Mirror the topics of another cluster with the same offsets, and promote the mirrors.
     #[command(subcommand, arg_required_else_help = true)]
     Link(Box<LinkCommand>),
@@ -227,7 +235,9 @@ fn run(command: Command) -> Result<ExitCode, CliError> {
         Command::Server(args) => server::run(&args)?,
         Command::Coordinator(args) => coordinator::run(&args)?,
         Command::Broker(args) => broker::run(&args)?,
-        Command::Registry(args) => registry::run(&args)?,
+        Command::Registry(args) => service::run_registry(&args)?,
+        Command::Iceberg(args) => service::run_iceberg(&args)?,
+        Command::Table(command) => table::run(&command, out)?,
         Command::Console(args) => console::run(&args)?,
         Command::Profile(command) => profile::run(&command, out)?,
         Command::Services => support::services::child::run()?,

@@ -7,6 +7,7 @@ mod balancing;
 mod browse;
 mod cluster_configs;
 mod cluster_key;
+pub(crate) mod committed;
 pub(crate) mod config_changes;
 mod deleted_topics;
 pub(crate) mod formats;

@@ -70,6 +70,8 @@ pub(crate) struct FetchedPart {
     pub(crate) log_start: i64,
     /// If the log lacks the last fetched batch, the offset at which it was truncated.
     pub(crate) truncated_at: Option<i64>,
+    /// The epoch that ends at `truncated_at`. The native protocol gives -1.
+    pub(crate) diverging_epoch: i32,
     /// Aborted transactions whose records must be skipped.
     pub(crate) aborted: Vec<AbortedTransaction>,
     /// Record batches; the last one may be truncated.

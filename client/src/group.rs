@@ -36,6 +36,9 @@ pub struct GroupConfig {
     pub rebalance_timeout: Duration,
     /// The fetch settings. `out_of_range` is ignored and derived from `start`.
     pub consumer: ConsumerConfig,
+    /// The member id. A process that restarts with its former id gets its partitions back at once.
+    /// Default: a random one.
+    pub member_id: Option<String>,
 }
 
 impl Default for GroupConfig {
@@ -44,6 +47,7 @@ impl Default for GroupConfig {
             start: Seek::Earliest,
             rebalance_timeout: Duration::from_secs(300),
             consumer: ConsumerConfig::default(),
+            member_id: None,
         }
     }
 }
@@ -120,7 +124,9 @@ impl GroupConsumer {
         config: GroupConfig,
     ) -> Result<Self, ClientError> {
         let world = cluster.world();
-        let id = format!("{:016x}{:016x}", world.random(), world.random());
+        let id = config
+            .member_id
+            .unwrap_or_else(|| format!("{:016x}{:016x}", world.random(), world.random()));
         let timeout_ms = config.rebalance_timeout.as_millis();
         let shared = Rc::new(Shared {
             cluster: cluster.clone(),

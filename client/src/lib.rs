@@ -48,12 +48,14 @@ mod peer;
 mod producer;
 mod record;
 mod share;
+pub mod tables;
 pub mod tiering;
 mod transaction;
 mod view;
 mod wire;
 
 pub use admin::acl_explanation::{AclExplanation, AclQuestion};
+pub use admin::committed::{CommittedRead, LogPosition};
 pub use admin::config_changes::config_value;
 pub use admin::health::{ClusterHealth, ClusterNode, HealthProblem, Severity};
 pub use admin::lag::diagnosis::{LAG_WINDOW, LagCause, LagFinding, diagnose_lag};
@@ -79,6 +81,7 @@ pub use config::{
     Acks, ClusterConfig, Compression, ConsumerConfig, Credentials, Isolation, ProducerConfig,
     SaslMechanism, WireProtocol,
 };
+pub use consumer::fetched::{CommittedBatch, CommittedBatches};
 pub use consumer::position::{OutOfRange, Seek};
 pub use consumer::{Consumer, Fetched, RecordView};
 pub use dead_letter::{DeadLetter, RedriveFilter};

@@ -32,9 +32,9 @@ impl Query for InSyncQuery {
     type Report = PartitionSet;
 }
 
-/// Whether `topic` belongs to the brokers or to the schema registry.
+/// Whether `topic` belongs to the brokers or to their services.
 pub fn is_internal_topic(topic: &str) -> bool {
-    topic.starts_with("__") || topic == "_schemas"
+    topic.starts_with("__") || topic == "_schemas" || topic == crate::tables::TOPIC
 }
 
 /// The coordinators, the registered brokers and the partitions that need attention.

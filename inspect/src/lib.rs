@@ -20,6 +20,7 @@ pub mod history;
 pub mod latency;
 pub mod links;
 pub mod shards;
+pub mod tables;
 pub mod tiering;
 pub mod topics;
 

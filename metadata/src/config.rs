@@ -79,6 +79,8 @@ pub use value::{canonical, list_items};
 pub const KEY_SCHEMA_VALIDATION: &str = "confluent.key.schema.validation";
 /// The topic config that enables schema validation of record values. Stored as `true` or `false`.
 pub const VALUE_SCHEMA_VALIDATION: &str = "confluent.value.schema.validation";
+/// The topic config that enables the Iceberg table. Stored as `true` or `false`.
+pub const ICEBERG_ENABLE: &str = "iceberg.enable";
 
 /// The maximum length of a config value, in UTF-16 code units as in Kafka.
 pub const VALUE_UNITS_MAX: usize = 32_767;

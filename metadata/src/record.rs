@@ -302,6 +302,11 @@ impl Record {
             {
                 formats::TIERED_STORAGE
             }
+            Self::ConfigSet { resource: Resource::Topic(_), key, .. }
+                if key.starts_with("iceberg.") =>
+            {
+                formats::ICEBERG
+            }
             Self::RemoteSegmentAdded { .. }
             | Self::RemoteLogAdvanced { .. }
             | Self::RemoteLogsRemoved { .. } => formats::TIERED_STORAGE,

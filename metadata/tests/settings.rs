@@ -52,6 +52,11 @@ const CORELOG_ONLY: &[(&str, &str)] = &[
     ("group", "share.redelivery.delay.ms"),
     ("topic", "confluent.key.schema.validation"),
     ("topic", "confluent.value.schema.validation"),
+    ("topic", "iceberg.commit.interval.ms"),
+    ("topic", "iceberg.enable"),
+    ("topic", "iceberg.retention.ms"),
+    ("topic", "iceberg.sweep.interval.ms"),
+    ("topic", "iceberg.upsert"),
 ];
 
 /// Returns Corelog's settings, keyed by scope and name.

@@ -45,8 +45,11 @@ pub const BALANCER: i16 = 7;
 /// From this level on, the metadata holds cluster links and mirrors.
 pub const LINKS: i16 = 8;
 
+/// From this level on, topics may have the `iceberg.*` configs.
+pub const ICEBERG: i16 = 9;
+
 /// The highest level that this release supports.
-pub const NEWEST: i16 = LINKS;
+pub const NEWEST: i16 = ICEBERG;
 
 /// A description of each level, for operators.
 pub const LEVELS: &[(i16, &str)] = &[
@@ -79,6 +82,7 @@ pub const LEVELS: &[(i16, &str)] = &[
          directories",
     ),
     (LINKS, "links mirror the topics of other clusters"),
+    (ICEBERG, "topics can be written to Iceberg tables"),
 ];
 
 const _: () = assert!(LEVELS.len() == NEWEST as usize);

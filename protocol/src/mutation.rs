@@ -121,6 +121,10 @@ bugs! {
     MirrorOffsetNotCapped,
     /// A copied group offset replaces one that a local client has committed.
     MirrorOverwritesCommit,
+    /// The writer of an Iceberg table commits although the table's entry has changed.
+    TableWriterNotFenced,
+    /// A table continues from its entry although its version hint is newer.
+    TableHintIgnored,
     /// Every produced batch is copied once more. Only `ci/instructions` detects this.
     ExtraRecordCopy,
 }

@@ -16,7 +16,7 @@ use inspect::links::{
 use protocol::batch::BatchHeader;
 use protocol::{RawBatch, TopicPartition};
 use runtime::World;
-use runtime::sim::Sim;
+use runtime::sim::{Sim, SimObjects};
 
 use crate::health::{eventually, is_whole};
 use crate::load::{connect_to, create_topic};
@@ -35,19 +35,29 @@ const SECOND: Duration = Duration::from_secs(1);
 type Contents = (i64, i64, BTreeMap<i64, Vec<u8>>);
 
 /// A cluster of one coordinator and three brokers. Its link, if it has one, is called [`NAME`].
-struct Site {
-    machines: Machines,
-    world: World,
+pub(crate) struct Site {
+    pub(crate) machines: Machines,
+    pub(crate) world: World,
     /// The coordinator comes first.
     nodes: Vec<ClusterNode>,
-    bootstrap: String,
-    cluster: Cluster,
-    admin: Admin,
+    pub(crate) bootstrap: String,
+    pub(crate) cluster: Cluster,
+    pub(crate) admin: Admin,
 }
 
 impl Site {
     async fn start(sim: &Sim, world: &World, number: u8) -> Self {
+        Self::with_store(sim, world, number, None).await
+    }
+
+    pub(crate) async fn with_store(
+        sim: &Sim,
+        world: &World,
+        number: u8,
+        objects: Option<SimObjects>,
+    ) -> Self {
         let mut machines = Machines::new(sim, 1 + usize::from(world.random().is_multiple_of(3)));
+        machines.objects = objects;
         machines.only_coordinator = Some(number);
         machines.settings = vec![
             ("offsets.topic.num.partitions", 3),
@@ -124,7 +134,7 @@ impl Site {
         .await
     }
 
-    async fn until_whole(&self) {
+    pub(crate) async fn until_whole(&self) {
         eventually(&self.world, "all replicas are in sync", async || {
             match self.admin.describe_all_topics().await {
                 Ok(all) if all.iter().flat_map(|it| &it.partitions).all(is_whole) => Ok(()),
@@ -167,12 +177,12 @@ impl Site {
         }
     }
 
-    async fn pause_randomly(&self, ms_max: u64) {
+    pub(crate) async fn pause_randomly(&self, ms_max: u64) {
         self.world.sleep(Duration::from_millis(self.world.random() % ms_max)).await;
     }
 
     /// Kills, pauses or cuts the power of one node or of all, and ends that after a while.
-    async fn disrupt(&self) {
+    pub(crate) async fn disrupt(&self) {
         let (sim, first, kind) =
             (&self.machines.sim, (self.world.random() % 5) as usize, self.world.random() % 3);
         let nodes = self.nodes.get(first..=first).unwrap_or(&self.nodes);

@@ -38,6 +38,7 @@ mod replicas;
 mod schedule;
 mod script;
 mod shard_script;
+mod tables;
 mod tiering;
 mod verify;
 mod witness;
@@ -93,7 +94,7 @@ struct Options {
     seed: Option<u64>,
     /// Inject only the faults and actions whose name contains this text, such as "disk". With
     /// "disaster", run only the schedules that lose and recover whole clusters. With "linking", run
-    /// only those with two linked clusters.
+    /// only those with two linked clusters, and with "iceberg", those with Iceberg tables.
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     only: String,
     /// Instead of schedules, send this fixed request script to one broker, for instruction counting
@@ -149,11 +150,11 @@ fn main() -> ExitCode {
         fetch_script::play(chosen, &options.fetch, options.requests);
         return ExitCode::SUCCESS;
     }
-    let names = FAULTS
-        .iter()
-        .map(|it| it.2)
-        .chain(ACTIONS.iter().map(|it| it.2))
-        .chain([disaster::NAME, linking::NAME]);
+    let names = FAULTS.iter().map(|it| it.2).chain(ACTIONS.iter().map(|it| it.2)).chain([
+        disaster::NAME,
+        linking::NAME,
+        tables::NAME,
+    ]);
     if !names.into_iter().any(|name| name.contains(&options.only)) {
         print_line(&format!("no fault has {:?} in its name", options.only));
         return ExitCode::FAILURE;

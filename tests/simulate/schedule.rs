@@ -22,7 +22,9 @@ use crate::load::{
 use crate::machines::{Machines, all_nodes};
 use crate::mix::{Mix, pick};
 use crate::witness::Witness;
-use crate::{HERE, Totals, balancing, directories, disaster, linking, operator, tiering, verify};
+use crate::{
+    HERE, Totals, balancing, directories, disaster, linking, operator, tables, tiering, verify,
+};
 
 /// Virtual time within which every partition must accept records again after healing.
 const PROGRESS: Duration = Duration::from_secs(40);
@@ -36,12 +38,18 @@ pub(crate) fn run(seed: u64, only: &str) -> Totals {
     if only == linking::NAME {
         return Totals { schedules: 1, ..play(seed, linking::simulate) };
     }
+    if only == tables::NAME {
+        return Totals { schedules: 1, ..play(seed, tables::simulate) };
+    }
     if only == disaster::NAME {
         return Totals { schedules: 1, ..play(seed, disaster::simulate) };
     }
     let mut totals = play(seed, |sim, world| simulate_cluster(sim, world, only.to_owned()));
     if only.is_empty() && seed % 8 == 1 {
         totals.add(play(seed, linking::simulate));
+    }
+    if only.is_empty() && seed % 16 == 7 {
+        totals.add(play(seed, tables::simulate));
     }
     if only.is_empty() && seed.is_multiple_of(4) {
         totals.add(play(seed, disaster::simulate));

@@ -20,6 +20,7 @@ QUORUM = (1, 2, 3)
 EXTRA_NODE = 4
 WITH_TWO_DISKS = (2, 3)
 KAFKA_PORT, NATIVE_PORT, COORDINATOR_PORT, ADMIN_PORT, REGISTRY_PORT = 9092, 9192, 9292, 9644, 8081
+CATALOG_PORT = 8181
 FIRST_GROUP_ID = 25_000
 INTERNAL_TOPICS = ["__consumer_offsets", "__transaction_state", "__share_group_state", "_schemas"]
 ALL_TOPICS = [*APPEND_ONLY, *COMPACTED, *INTERNAL_TOPICS]
@@ -80,7 +81,7 @@ class Server(Node):
 
     def start(self):
         ports = {"kafka": KAFKA_PORT, "native": NATIVE_PORT, "admin": ADMIN_PORT,
-                 "registry": REGISTRY_PORT}
+                 "registry": REGISTRY_PORT, "iceberg": CATALOG_PORT}
         flags = {
             "id": self.id, "dir": self.directory, "config": self.cluster.work / "server.toml",
             "log-dirs": ",".join(map(str, self.log_dirs)),

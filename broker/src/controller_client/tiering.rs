@@ -1,6 +1,7 @@
-//! Rejects tiered topics on a broker that has no object store. The controller cannot check that.
+//! Rejects tiered topics and Iceberg tables on a broker that has no object store. The controller
+//! cannot check that.
 
-use metadata::config::REMOTE_STORAGE_ENABLE;
+use metadata::config::{ICEBERG_ENABLE, REMOTE_STORAGE_ENABLE};
 use metadata::control::{AlterConfigs, CommandError, NewTopic};
 use protocol::ErrorCode;
 
@@ -12,10 +13,15 @@ pub(crate) fn check_config(
     name: &str,
     value: Option<&str>,
 ) -> Result<(), CommandError> {
-    let enables = name == REMOTE_STORAGE_ENABLE
+    let enables = [REMOTE_STORAGE_ENABLE, ICEBERG_ENABLE].contains(&name)
         && value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
     if !enables || shard.config.object_storage.is_some() {
         return Ok(());
+    }
+    if name == ICEBERG_ENABLE {
+        let message =
+            "An Iceberg table needs an object store; start the brokers with --object-storage.";
+        return Err(CommandError::new(ErrorCode::InvalidConfig, message));
     }
     // Kafka's message.
     let message = "Tiered Storage functionality is disabled in the broker. Topic cannot be \

@@ -143,7 +143,10 @@ pub(super) async fn selected(
     context: &LinkContext,
     found: &SourceMetadata,
 ) -> Result<Vec<String>, LinkError> {
-    let is_internal = |name: &str| topic_name::is_internal(name) || name == "__remote_log_metadata";
+    let is_internal = |name: &str| {
+        topic_name::is_internal(name)
+            || ["__remote_log_metadata", inspect::tables::TOPIC].contains(&name)
+    };
     let external = found
         .topics
         .iter()

@@ -51,7 +51,7 @@ pub(super) fn rank(shard: &Shard, image: &Image) -> Option<usize> {
 
 /// Whether the cluster has renewed its claim since this broker started. Until then, it may be a
 /// copy of a running cluster that has yet to notice.
-pub(super) fn may_delete(shard: &Shard) -> bool {
+pub(crate) fn may_delete(shard: &Shard) -> bool {
     let at_start = shard.tiering.access.claim_at_start.get();
     !has_manifests(shard) || at_start.is_some_and(|it| it != shard.view.image().store_claim())
 }

@@ -21,6 +21,7 @@ use crate::support::configs::{
 };
 use crate::support::connect::{cluster_config, with_cluster};
 use crate::support::error::CliError;
+use crate::support::iceberg::tables_text;
 use crate::support::print::{
     counted, new_table, print_json, print_line, print_result, text_output,
 };
@@ -324,15 +325,22 @@ async fn describe(
         );
         let mut configs = admin.describe_configs(name).await?;
         let tiers = tiers::of(&admin, name, &configs).await;
+        let tables = tiers::tables(cluster, name, &configs).await;
         configs.retain(|config| args.all || config.source == ConfigSource::Topic);
         if args.json {
             let mut json = describe_json(&view, &ends, &configs);
             if !tiers.is_empty() {
                 json["tiers"] = json!(tiers);
             }
+            if let Some(table) = tables.first() {
+                json["iceberg"] = json!(table);
+            }
             print_line(out, &json.to_string())?;
         } else {
             print_line(out, &(describe_text(&view, &ends, &configs) + &tiers::text(&tiers)))?;
+            if !tables.is_empty() {
+                print_line(out, &format!("\nIceberg\n{}", tables_text(&tables)))?;
+            }
         }
     }
     Ok(())

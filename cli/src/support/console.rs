@@ -17,7 +17,7 @@ use service_http::{ApiError, AuthenticationConfig, Server, ServerConfig};
 use service_schemas::Schema;
 
 use crate::support::error::CliError;
-use crate::support::registry::{pem_files, read_trust};
+use crate::support::http_service::{pem_files, read_trust};
 use crate::support::registry_client::{Definition, RegistryClient, RegistryError};
 use crate::support::serve::{socket_addr, usage};
 use crate::support::services::{HttpListener, LocalBroker, Service};

@@ -16,9 +16,9 @@ pub(crate) enum CliError {
     /// The coordinator failed to start or stop.
     #[error(transparent)]
     Coordinator(coordinator::StartError),
-    /// The schema registry failed to start.
-    #[error("schema registry: {0}")]
-    Registry(service_http::StartError),
+    /// The service with this name failed to start.
+    #[error("{0}: {1}")]
+    Service(&'static str, service_http::StartError),
     /// The console failed to start.
     #[error("console: {0}")]
     Console(service_http::StartError),

@@ -22,14 +22,15 @@ use security::nodes::Node;
 use crate::support::console::ConsoleArgs;
 use crate::support::demo::Demo;
 use crate::support::error::CliError;
+use crate::support::http_service::HttpSettings;
+use crate::support::iceberg::IcebergSettings;
 use crate::support::logs::{self, LogArgs};
 use crate::support::members;
 use crate::support::object_storage::{open_for_broker, read_backup_key};
 use crate::support::otlp::Otlp;
 use crate::support::password::password;
-use crate::support::registry::RegistrySettings;
 use crate::support::services::supervisor::Supervisor;
-use crate::support::services::{HttpListener, LocalBroker, ServicesConfig};
+use crate::support::services::{HttpListener, LocalBroker, Service, ServicesConfig};
 use crate::support::settings::format_toml_error;
 use crate::support::size::Size;
 
@@ -59,6 +60,10 @@ pub(crate) struct ServeArgs {
     /// Listen address of the schema registry [default: 127.0.0.1:8081 for dev, off for broker].
     #[arg(long, value_name = "HOST:PORT|off")]
     registry: Option<String>,
+    /// Write Iceberg tables, and serve their catalog at this address [default: 127.0.0.1:8181 for
+    /// dev with an object store, otherwise off].
+    #[arg(long, value_name = "HOST:PORT|off")]
+    iceberg: Option<String>,
     #[command(flatten)]
     console: ConsoleArgs,
     /// Address advertised to Kafka clients [default: the --kafka address; in a cluster, required if
@@ -137,7 +142,8 @@ impl ServeArgs {
             tracing::warn!("memory and services-memory exceed the available memory; lower them");
         }
 
-        let registry = self.registry_settings(&sections.registry, broker, is_on_by_default)?;
+        let registry =
+            self.http_settings(Service::Registry, &sections.registry, broker, is_on_by_default)?;
         let registry_listener = registry.as_ref().map(|it| it.bind(folder, io)).transpose()?;
         let registry_url = registry_listener.as_ref().map(HttpListener::local_url);
         let id = broker.broker_id.get();
@@ -146,35 +152,59 @@ impl ServeArgs {
         let console_listener = console.as_ref().map(|it| it.bind(folder, io)).transpose()?;
         let console_url = console_listener.as_ref().map(|it| it.url.clone());
 
+        let (store, mut iceberg, mut iceberg_listener) =
+            (broker.object_storage.as_ref(), None, None);
+        if let Some(http) = self.http_settings(
+            Service::Iceberg,
+            &sections.iceberg,
+            broker,
+            is_on_by_default && store.is_some(),
+        )? {
+            let store = store.ok_or_else(|| {
+                CliError::Usage("the Iceberg service needs --object-storage".to_owned())
+            })?;
+            iceberg = Some(IcebergSettings {
+                catalog_url: iceberg_listener.insert(http.bind(folder, io)?).url.clone(),
+                http,
+                object_storage: store.url().to_owned(),
+                instance: format!("broker-{id}"),
+                memory_bytes,
+                is_dev: is_on_by_default,
+            });
+        }
+
         let (folder, io, log) = (folder.into(), io.map(|it| it.to_string()), self.log.clone());
-        let config = ServicesConfig { registry, console, folder, io, memory_bytes, log };
-        let listeners: Vec<_> = registry_listener.into_iter().chain(console_listener).collect();
+        let config = ServicesConfig { registry, console, iceberg, folder, io, memory_bytes, log };
+        let listeners: Vec<_> =
+            registry_listener.into_iter().chain(console_listener).chain(iceberg_listener).collect();
         let supervisor = (!listeners.is_empty()).then(|| Supervisor::new(config, listeners));
         let supervisor = supervisor.transpose().map_err(CliError::Services)?;
         Ok(Services { supervisor, registry_url, console_url, otlp, demo: None })
     }
 
-    fn registry_settings(
+    fn http_settings(
         &self,
+        service: Service,
         file: &FileRegistry,
         broker: &BrokerConfig,
         is_on_by_default: bool,
-    ) -> Result<Option<RegistrySettings>, CliError> {
-        let address = match self.registry.as_deref().or(file.address.as_deref()) {
+    ) -> Result<Option<HttpSettings>, CliError> {
+        let flag = if matches!(service, Service::Iceberg) { &self.iceberg } else { &self.registry };
+        let address = match flag.as_deref().or(file.address.as_deref()) {
             Some("off") => return Ok(None),
             None if !is_on_by_default => return Ok(None),
             address => address.map(socket_addr).transpose()?,
         };
         let password_file = file.password_file.as_ref().map(|it| self.folder().join(it));
         if password_file.is_some_and(|it| it == Path::new("-") || it.exists() && !it.is_file()) {
-            let message = "[registry]: `password-file` must be a regular file, because each start \
+            let message = "`password-file` must be a regular file, because each start \
                            of the services process reads it";
-            return Err(CliError::Usage(message.to_owned()));
+            return Err(CliError::Usage(format!("[{}]: {message}", service.section())));
         }
         // With `bootstrap`, only the cluster there can report whether it has an authorizer.
         let authorization = broker.authorization.clone();
         let authorization = authorization.or(file.bootstrap.as_ref().map(|_| Default::default()));
-        Ok(Some(RegistrySettings { file: file.clone(), address, authorization }))
+        Ok(Some(HttpSettings { service, file: file.clone(), address, authorization }))
     }
 
     /// Prepares the OTLP exporter of `broker`, if the configuration file has a section for it.
@@ -195,6 +225,7 @@ impl ServeArgs {
 /// The parts of a configuration file that are for the services.
 pub(crate) struct ServiceSections {
     registry: FileRegistry,
+    iceberg: FileRegistry,
     console: FileConsole,
     otlp: Option<FileOtlp>,
     memory: Option<String>,
@@ -204,6 +235,7 @@ impl ServiceSections {
     pub(crate) fn of(file: &FileConfig) -> Self {
         Self {
             registry: file.registry.clone(),
+            iceberg: file.iceberg.clone(),
             console: file.console.clone(),
             otlp: file.otlp.clone(),
             memory: file.services_memory.clone(),

@@ -1,5 +1,5 @@
-//! The services process: a child of the broker that runs the schema registry and the console, so
-//! that their crashes and memory use cannot stop the broker (decision 0038).
+//! The services process: a child of the broker that runs the schema registry, the console and the
+//! Iceberg service, so that their crashes and memory use cannot stop the broker (decision 0038).
 //!
 //! The broker owns the listeners. It passes each accepted connection over a Unix socket, which is
 //! the child's standard input. The child sends one byte when it is ready, and then the heartbeats
@@ -19,8 +19,9 @@ use serde::{Deserialize, Serialize};
 use service_http::StartError;
 
 use crate::support::console::ConsoleSettings;
+use crate::support::http_service::HttpSettings;
+use crate::support::iceberg::IcebergSettings;
 use crate::support::logs::LogArgs;
-use crate::support::registry::RegistrySettings;
 
 /// The environment variable with the child's [`ServicesConfig`] and [`LocalBroker`], as JSON.
 const CONFIG_VARIABLE: &str = "CORELOG_SERVICES_CONFIG";
@@ -30,8 +31,9 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 /// The settings of the services process. They name the files with secrets, but contain none.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ServicesConfig {
-    pub(crate) registry: Option<RegistrySettings>,
+    pub(crate) registry: Option<HttpSettings>,
     pub(crate) console: Option<ConsoleSettings>,
+    pub(crate) iceberg: Option<IcebergSettings>,
     /// The directory against which relative paths are resolved.
     pub(crate) folder: OsString,
     /// The name of the I/O backend; `None` selects it automatically.
@@ -41,17 +43,28 @@ pub(crate) struct ServicesConfig {
 }
 
 /// The byte that identifies the service of a connection or a heartbeat.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) enum Service {
     Registry = 0,
     Console = 1,
+    Iceberg = 2,
 }
 
 impl Service {
-    const fn name(self) -> &'static str {
+    /// The name of its section in a configuration file.
+    pub(crate) const fn section(self) -> &'static str {
+        match self {
+            Self::Registry => "registry",
+            Self::Console => "console",
+            Self::Iceberg => "iceberg",
+        }
+    }
+
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Registry => "schema registry",
             Self::Console => "console",
+            Self::Iceberg => "Iceberg catalog",
         }
     }
 }

@@ -2,6 +2,7 @@
 
 mod links;
 mod report;
+mod tables;
 #[cfg(test)]
 mod tests;
 mod tiering;
@@ -142,6 +143,7 @@ impl Admin {
         health.check_tiering(&tiering.collect::<Vec<_>>());
         certificates.into_iter().for_each(|it| health.check_certificate(it));
         health.check_links(links.into_iter().flat_map(|it| it.1).flatten());
+        health.check_tables(&self.cluster, &responding).await;
         health.cluster_id = self.cluster.view().cluster_id;
         Ok(health)
     }

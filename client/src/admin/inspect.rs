@@ -19,6 +19,14 @@ impl Admin {
         Ok(self.peer().await?.kafka()?.has_inspect())
     }
 
+    /// Like [`Self::inspect`], for a query to which all brokers give the same response.
+    ///
+    /// # Errors
+    /// As [`Self::inspect`].
+    pub async fn inspect_any<Q: Query>(&self, query: &Q) -> Result<Q::Report, ClientError> {
+        send(&self.peer().await?, &"(any)", query).await
+    }
+
     /// Sends `query` to the broker with the id `broker` and returns its report (Inspect).
     ///
     /// # Errors

@@ -6,10 +6,11 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use protocol::batch::builder::ControlMarker;
-use protocol::batch::compress::{Compression, decompress};
+use protocol::batch::compress::{Compression, DECOMPRESSED_BYTES_MAX, decompress};
 use protocol::batch::records::{Headers, Records};
 use protocol::batch::{BatchHeader, CheckedBatch, HEADER_BYTES, RawBatch};
 
+use crate::LogPosition;
 use crate::call::AbortedTransaction;
 
 #[cfg(test)]
@@ -110,6 +111,86 @@ impl Fetched {
     }
 }
 
+/// The batches of a fetch, which are decompressed one at a time. An item is an error if its batch
+/// was damaged on its way.
+pub struct CommittedBatches {
+    /// Has no batches.
+    empty: Fetched,
+    rest: Bytes,
+    filter: AbortedFilter,
+}
+
+/// An item of [`CommittedBatches`].
+pub struct CommittedBatch {
+    /// The committed records; none for a marker or an aborted transaction. If the producer has sent
+    /// an invalid batch: the reason, and the batch.
+    pub records: Result<Fetched, (String, Bytes)>,
+    /// The position after the batch.
+    pub next: LogPosition,
+    /// Whether offsets are missing between the previous position and `next`.
+    pub has_holes: bool,
+    /// Whether a whole batch is missing before this one; if so, the base offset of this one.
+    pub skipped_to: Option<i64>,
+}
+
+impl CommittedBatches {
+    pub(crate) fn new(
+        topic: Rc<str>,
+        partition: i32,
+        from: i64,
+        part: crate::call::FetchedPart,
+    ) -> Self {
+        let empty = Fetched { topic, partition, batches: Vec::new(), from };
+        Self { empty, rest: part.records, filter: AbortedFilter::new(&part.aborted) }
+    }
+
+    fn try_next(&mut self) -> Result<Option<CommittedBatch>, String> {
+        while let Some(length) = whole_batch_bytes(&self.rest)? {
+            let bytes = self.rest.split_to(length);
+            let batch = RawBatch(&bytes).check().map_err(|error| error.to_string())?;
+            let (base, from) = (batch.header().base_offset(), self.empty.from);
+            let next = LogPosition {
+                offset: base + i64::from(batch.offset_count()),
+                epoch: batch.header().leader_epoch(),
+            };
+            let is_hidden = self.filter.is_aborted(&batch) || batch.is_control();
+            if next.offset <= from {
+                continue;
+            }
+            let records = match (!is_hidden)
+                .then(|| unpack(bytes.clone(), &batch, DECOMPRESSED_BYTES_MAX))
+                .transpose()
+            {
+                Ok(unpacked) => {
+                    Ok(Fetched { batches: Vec::from_iter(unpacked), ..self.empty.clone() })
+                }
+                Err(reason) => Err((reason, bytes.clone())),
+            };
+            self.empty.from = next.offset;
+            let has_holes = base > from || batch.record_count() < batch.offset_count();
+            return Ok(Some(CommittedBatch {
+                records,
+                next,
+                has_holes,
+                skipped_to: (base > from).then_some(base),
+            }));
+        }
+        Ok(None)
+    }
+}
+
+impl Iterator for CommittedBatches {
+    type Item = Result<CommittedBatch, crate::ClientError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let damaged = |reason| crate::ClientError::Rejected {
+            code: protocol::ErrorCode::CorruptMessage,
+            message: Some(reason),
+        };
+        self.try_next().inspect_err(|_| self.rest.clear()).map_err(damaged).transpose()
+    }
+}
+
 /// The parsed records of one partition in a fetch response.
 #[derive(Debug)]
 pub(crate) struct ParsedRecords {
@@ -149,7 +230,7 @@ pub(crate) fn parse(
         if filter.is_aborted(&checked) || end <= from || checked.is_control() {
             continue;
         }
-        let unpacked = unpack(records.slice_ref(first), &checked)?;
+        let unpacked = unpack(records.slice_ref(first), &checked, UNPACKED_BYTES_MAX)?;
         bytes += unpacked.batch.len() + unpacked.records.len();
         batches.push(unpacked);
     }
@@ -246,13 +327,17 @@ fn whole_batch_bytes(bytes: &[u8]) -> Result<Option<usize>, String> {
     Ok((whole <= bytes.len()).then_some(whole))
 }
 
-fn unpack(batch: Bytes, checked: &CheckedBatch<'_>) -> Result<DecompressedBatch, String> {
+fn unpack(
+    batch: Bytes,
+    checked: &CheckedBatch<'_>,
+    bytes_max: usize,
+) -> Result<DecompressedBatch, String> {
     let compressed = batch.slice(HEADER_BYTES..);
     let records = match checked.compression() {
         Compression::None => compressed,
-        codec => decompress(codec, &compressed, UNPACKED_BYTES_MAX)
-            .map_err(|error| error.to_string())?
-            .into(),
+        codec => {
+            decompress(codec, &compressed, bytes_max).map_err(|error| error.to_string())?.into()
+        }
     };
     // Validate all records now, so that iterating over them later cannot fail.
     for record in Records::new(checked.header(), &records) {

@@ -4,7 +4,7 @@
 //! its image already lists every segment of its predecessors when it starts leading.
 
 use metadata::balancer::BalancerRecord;
-use metadata::config::{REMOTE_STORAGE_ENABLE, check_tiering, is_set};
+use metadata::config::{ICEBERG_ENABLE, REMOTE_STORAGE_ENABLE, check_tiering, is_set};
 use metadata::image::ConfigMap;
 use metadata::record::{PartitionRecord, Record, Resource};
 use metadata::remote::manifest::Manifest;
@@ -169,6 +169,9 @@ impl Draft<'_> {
         let rejected = |message: String| CommandError::new(ErrorCode::InvalidConfig, message);
         if topic_name::is_internal(name) && is_set(after, REMOTE_STORAGE_ENABLE) {
             return Err(rejected("An internal topic cannot use tiered storage.".to_owned()));
+        }
+        if inspect::cluster::is_internal_topic(name) && is_set(after, ICEBERG_ENABLE) {
+            return Err(rejected("An internal topic cannot have an Iceberg table.".to_owned()));
         }
         check_tiering(&self.controller.layers(&self.image), before, after).map_err(rejected)
     }

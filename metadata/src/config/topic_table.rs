@@ -29,6 +29,16 @@ keys! {
         => ignored "every acknowledged record is on disk already";
     "follower.replication.throttled.replicas": List = "", ThrottledReplicas, Dynamic, Always
         => "The replicas that are throttled as followers: `partition:broker` items, or `*` for all.";
+    "iceberg.commit.interval.ms": Long = "60000", Between(1, 86_400_000), Dynamic, WhenSet
+        => "How often new records are added to the Iceberg table, in milliseconds. In `corelog dev`, the default is 5000.";
+    "iceberg.enable": Boolean = "false", Any, Dynamic, WhenSet
+        => "Whether the topic's records are written to an Iceberg table in the object store.";
+    "iceberg.retention.ms": Long = "-1", AtLeast(-1), Dynamic, WhenSet
+        => "How old the newest record in a file of the Iceberg table may be before the file is removed, in milliseconds; -1 sets no limit.";
+    "iceberg.sweep.interval.ms": Long = "3600000", Between(1000, 604_800_000), Dynamic, WhenSet
+        => "How often unused files of the Iceberg table are deleted, in milliseconds. A query can run for at least this long.";
+    "iceberg.upsert": Boolean = "false", Any, Dynamic, WhenSet
+        => "Whether the Iceberg table keeps only the newest record of each key, and none after a tombstone. It is fixed when the table is created.";
     "index.interval.bytes": Int = "4096", AtLeast(0), Dynamic, Always below ["log.index.interval.bytes" * 1]
         => ignored "the log chooses its index interval automatically";
     "leader.replication.throttled.replicas": List = "", ThrottledReplicas, Dynamic, Always

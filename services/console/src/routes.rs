@@ -55,7 +55,7 @@ handlers! {
     clients: list_clients list_connections;
     subjects: list_subjects get_subject get_version register_version delete_subject
         get_sample set_compatibility;
-    brokers: list_brokers get_balancer list_links
+    brokers: list_brokers get_balancer list_links list_tables
         list_reassignments plan_reassignment start_reassignment
         cancel_reassignments elect_leaders;
     transactions: list_transactions abort_transaction list_hanging abort_hanging;

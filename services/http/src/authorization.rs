@@ -120,8 +120,7 @@ impl Authorizer {
         match listed.await? {
             Ok(listed) => {
                 let mut acls = Acls::default();
-                for acl in listed.iter().filter(|acl| acl.name == "*" || acl.name.starts_with('/'))
-                {
+                for acl in &listed {
                     acls.insert(acl);
                 }
                 Ok(Some(Arc::new(acls)))
@@ -148,8 +147,8 @@ impl Permissions {
         self.acls.is_none()
     }
 
-    /// Whether `operation` is allowed on `resource`, a name that starts with `/`. Use it to filter
-    /// listings; it writes no audit entry.
+    /// Whether `operation` is allowed on `resource`, a topic or a name that starts with `/`. Use it
+    /// to filter listings; it writes no audit entry.
     pub fn allows(&self, operation: Operation, resource: &str) -> bool {
         let Some(acls) = &self.acls else { return true };
         let caller = Subject { principal: &self.principal, host: &self.host };

@@ -20,4 +20,4 @@ pub use bridge::{Bridge, Session};
 pub use error::{ApiError, StartError};
 pub use limits::{KeyedPermit, KeyedSemaphore, SignInLimiter, SignInPermit};
 pub use metrics::Metrics;
-pub use server::{Context, MAX_BODY_BYTES, REQUEST_TIMEOUT, Server, ServerConfig};
+pub use server::{Context, MAX_BODY_BYTES, REQUEST_TIMEOUT, Server, ServerConfig, ServiceBuilder};

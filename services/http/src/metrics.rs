@@ -2,7 +2,7 @@
 #![expect(clippy::disallowed_types, reason = "shared by service threads, never by a shard")]
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use openmetrics::{Format, Page};
@@ -12,8 +12,13 @@ use tokio::time::Instant;
 const MAX_LINES_PER_SECOND: u32 = 20;
 
 /// Named counters, served at `/metrics` as `corelog_SERVICE_NAME_total`. Clones share them.
-#[derive(Clone, Debug, Default)]
-pub struct Metrics(Arc<Mutex<BTreeMap<&'static str, Counter>>>);
+#[derive(Clone, Default)]
+pub struct Metrics {
+    counters: Arc<Mutex<BTreeMap<&'static str, Counter>>>,
+    page: Arc<OnceLock<Collector>>,
+}
+
+type Collector = Box<dyn Fn(&mut Page) + Send + Sync>;
 
 #[derive(Debug)]
 struct Counter {
@@ -26,7 +31,7 @@ impl Metrics {
     /// Counts one event. Returns whether the rate limit allows a log line for it.
     pub fn count(&self, name: &'static str) -> bool {
         let now = Instant::now();
-        let mut counters = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counters = self.counters.lock().unwrap_or_else(PoisonError::into_inner);
         let counter =
             counters.entry(name).or_insert(Counter { total: 0, window_start: now, in_window: 0 });
         if now - counter.window_start >= Duration::from_secs(1) {
@@ -37,12 +42,20 @@ impl Metrics {
         counter.in_window <= MAX_LINES_PER_SECOND
     }
 
+    /// Has `collect` add further metrics to each scrape. Only the first call has an effect.
+    pub fn add_collector(&self, collect: impl Fn(&mut Page) + Send + Sync + 'static) {
+        self.page.get_or_init(|| Box::new(collect));
+    }
+
     /// Encodes all counters.
     pub(crate) fn render(&self, service: &str, format: Format) -> String {
         let mut page = Page::default();
-        for (name, counter) in self.0.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+        for (name, counter) in self.counters.lock().unwrap_or_else(PoisonError::into_inner).iter() {
             let name = format!("corelog_{service}_{name}_total");
             page.counter(&name, "Events of this kind in the service.", &[], counter.total as f64);
+        }
+        if let Some(collect) = self.page.get() {
+            collect(&mut page);
         }
         page.into_chunks(format).collect()
     }

@@ -80,6 +80,9 @@ pub struct Context {
     pub metrics: Metrics,
 }
 
+/// Builds the handler of a service, on the thread of that service.
+pub type ServiceBuilder = Box<dyn FnOnce(Context) -> Router + Send>;
+
 /// The thread of a service, which runs until this handle is dropped.
 pub struct Server {
     connections: mpsc::Sender<std::net::TcpStream>,
@@ -133,7 +136,7 @@ impl Server {
     pub fn start(
         config: ServerConfig,
         cluster: ClusterConfig,
-        service: Box<dyn FnOnce(Context) -> Router + Send>,
+        service: ServiceBuilder,
     ) -> Result<Self, StartError> {
         let certificate = config.load_certificate()?;
         let executor = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -166,7 +169,7 @@ async fn run(
     certificate: Option<(TlsAcceptor, FilesDigest)>,
     config: ServerConfig,
     cluster: ClusterConfig,
-    service: Box<dyn FnOnce(Context) -> Router + Send>,
+    service: ServiceBuilder,
 ) {
     let (bridge, metrics) = (Bridge::new(cluster, config.io), Metrics::default());
     let mut acceptor = None;

@@ -71,6 +71,16 @@ impl Store {
 
     /// Waits until the state includes every write that any registry acknowledged before this call.
     pub(crate) async fn sync(self: &Arc<Self>) -> Result<()> {
+        self.sync_offset().await.map(drop)
+    }
+
+    /// Whether the state includes the records before `offset`. That ends when it is loaded again.
+    pub(crate) fn includes(&self, offset: i64) -> bool {
+        *self.position.borrow() >= offset
+    }
+
+    /// Like [`Self::sync`], and returns the offset that it has waited for.
+    pub(crate) async fn sync_offset(self: &Arc<Self>) -> Result<i64> {
         let end = self.bridge.run(async |session| {
             let deadline = session.world.now() + LEADER_TIMEOUT;
             loop {
@@ -90,9 +100,9 @@ impl Store {
                 self.start_reader().await?;
                 self.reached(end).await;
                 self.is_loaded.store(true, Ordering::SeqCst);
-                Ok(())
+                Ok(end)
             }
-            Err(ClientError::NoSuchTopic(_)) => Ok(()),
+            Err(ClientError::NoSuchTopic(_)) => Ok(0),
             Err(cause) => Err(error!(STORE_ERROR, "Cannot read {TOPIC}: {cause}")),
         }
     }

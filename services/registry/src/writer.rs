@@ -25,7 +25,6 @@ use crate::store::{Store, TOPIC, end_offset, is_retriable};
 const TRANSACTIONAL_ID: &str = "corelog-schema-registry";
 /// Bytes in the key and the value of a record; fits the default `max.message.bytes`.
 pub const MAX_RECORD_BYTES: usize = 1_000_000;
-const MAX_REPLICATION_FACTOR: usize = 3;
 /// The timeout of a transaction, and of each step in it.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long another writer's open transaction may take to finish before that writer is fenced.
@@ -266,26 +265,7 @@ fn new_producer(cluster: &Cluster) -> std::result::Result<Producer, ClientError>
 
 /// Creates the topic if necessary, and verifies that it cannot lose or reorder records.
 async fn prepare_topic(cluster: &Cluster) -> AppendResult {
-    let admin = Admin::new(cluster);
-    if let Err(ClientError::NoSuchTopic(_)) = admin.describe_topic(TOPIC).await {
-        let brokers = admin.describe_cluster().await?.brokers;
-        // Brokers that are down, or have not started yet, must not reduce the replicas for good.
-        let configs = admin.describe_cluster_configs(brokers.first().map(|it| it.id)).await;
-        let default =
-            configs.into_iter().flatten().find(|it| it.name == "default.replication.factor");
-        let default = default.and_then(|it| it.value?.parse().ok()).unwrap_or(1);
-        let replicas = brokers.len().max(default).clamp(1, MAX_REPLICATION_FACTOR);
-        let topic = NewTopic::named(TOPIC).partitions(1).replication_factor(replicas as i16);
-        match admin.create_topic(&topic.config("cleanup.policy", "compact")).await {
-            Ok(()) => tracing::info!(replicas, "created the topic {TOPIC}"),
-            Err(ClientError::Rejected { code: ErrorCode::TopicAlreadyExists, .. }) => {}
-            Err(error) => return Err(error.into()),
-        }
-    }
-    let partitions = cluster.topic(TOPIC).await?.partitions.len();
-    let configs = admin.describe_configs(TOPIC).await?;
-    let policy = configs.iter().find(|it| it.name == "cleanup.policy");
-    if partitions != 1 || policy.and_then(|it| it.value.as_deref()) != Some("compact") {
+    if !Admin::new(cluster).prepare_compacted_topic(NewTopic::named(TOPIC).partitions(1)).await? {
         return Err(fatal("the topic must have one partition and cleanup.policy=compact"));
     }
     Ok(())

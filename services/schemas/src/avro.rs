@@ -6,6 +6,7 @@ mod data;
 pub(crate) mod logical;
 mod parse;
 mod print;
+pub(crate) mod typed;
 mod validate;
 
 use crate::json::{Json, Members};

@@ -7,6 +7,7 @@ mod matching;
 mod pattern;
 mod sample;
 mod shape;
+pub(crate) mod typed;
 mod validate;
 
 use std::collections::BTreeMap;

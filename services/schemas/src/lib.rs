@@ -17,6 +17,7 @@ mod json;
 mod json_schema;
 pub mod limits;
 mod protobuf;
+pub mod typed;
 
 use std::fmt;
 use std::str::FromStr;

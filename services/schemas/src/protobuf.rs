@@ -6,7 +6,7 @@
 mod ast;
 mod builtin;
 mod compare;
-mod data;
+pub(crate) mod data;
 mod from_descriptor;
 mod logical;
 mod measure;
@@ -14,6 +14,7 @@ mod parse;
 mod print;
 mod symbols;
 mod to_descriptor;
+pub(crate) mod typed;
 
 use std::collections::BTreeSet;
 use std::sync::OnceLock;

@@ -2,8 +2,11 @@
 //! The limits of `ci/fuzz` on time and memory check the budgets.
 #![no_main]
 
+use std::sync::Arc;
+
 use libfuzzer_sys::fuzz_target;
 use prost::encoding::encode_varint;
+use service_schemas::typed::{Datum, Field, RecordReader, ValueType};
 use service_schemas::{CompatibilityLevel, Schema, SchemaType, check_compatibility};
 
 /// Each rule has a name and alternatives that are separated by `|`. `~x` applies the rule `x`. The
@@ -108,12 +111,39 @@ impl Choices<'_> {
     }
 }
 
+/// The writer of Iceberg tables relies on each value having the form of its field.
+fn check_typed(schema: &Arc<Schema>, mut body: &[u8]) {
+    fn check(field: &Field, value: &Datum<'_>) {
+        match value {
+            Datum::Nested(items) => {
+                assert!(items.len().is_multiple_of(field.children.len()));
+                assert!(field.kind != ValueType::Struct || items.len() == field.children.len());
+                field.children.iter().cycle().zip(items).for_each(|it| check(it.0, it.1));
+            }
+            Datum::Null => {}
+            leaf => {
+                let kinds = [ValueType::String, ValueType::Json, ValueType::Binary];
+                assert_eq!(matches!(leaf, Datum::Bytes(_)), kinds.contains(&field.kind));
+                assert!(field.children.is_empty());
+            }
+        }
+    }
+    if let Ok(indexes) = schema.take_message_indexes(&mut body)
+        && let Ok(reader) = RecordReader::new(Arc::clone(schema), &indexes)
+        && let Ok(values) = reader.read(body)
+    {
+        assert_eq!(values.len(), reader.fields().len());
+        reader.fields().iter().zip(&values).for_each(|it| check(it.0, it.1));
+    }
+}
+
 fuzz_target!(|input: &[u8]| {
     let mut choices = Choices(input);
     let kinds = [(SchemaType::Protobuf, 'P'), (SchemaType::Avro, 'A'), (SchemaType::Json, 'J')];
     let (kind, rule) = kinds[choices.below(kinds.len())];
     // This accepts more than a registration does, and the console uses it.
     let Ok(schema) = Schema::parse_stored(kind, &choices.text(rule, 0), &[]) else { return };
+    let schema = Arc::new(schema);
     let _estimate = schema.prepare();
     for text in [schema.normalized_text(), schema.serialized()].into_iter().flatten() {
         let _parsed = Schema::parse(kind, &text, &[]);
@@ -121,6 +151,7 @@ fuzz_target!(|input: &[u8]| {
     if let Ok(payload) = schema.encode(1, &choices.text('V', 0), None) {
         let (_, body) = service_schemas::split_schema_id(&payload).expect("a schema id");
         let _decoded = schema.decode(body);
+        check_typed(&schema, body);
     }
     let body = match kind {
         SchemaType::Protobuf => {
@@ -132,6 +163,7 @@ fuzz_target!(|input: &[u8]| {
         }
         _ => (0..choices.below(32)).map(|_| choices.below(256) as u8).collect(),
     };
+    check_typed(&schema, &body);
     if let Ok(json) = schema.decode(&body) {
         let _encoded = schema.encode(1, &json, None);
     }

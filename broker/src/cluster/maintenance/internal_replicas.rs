@@ -17,12 +17,13 @@ const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// The replication factor of the topics that have no setting for it.
 const DEFAULT_FACTOR: usize = 3;
 /// Each internal topic, and the setting that holds its replication factor.
-const TOPICS: [(&str, Option<&str>); 5] = [
+const TOPICS: [(&str, Option<&str>); 6] = [
     ("__consumer_offsets", Some("offsets.topic.replication.factor")),
     ("__transaction_state", Some("transaction.state.log.replication.factor")),
     ("__share_group_state", Some("share.coordinator.state.topic.replication.factor")),
     (topic_name::AUDIT, None),
     ("_schemas", None),
+    (inspect::tables::TOPIC, None),
 ];
 
 /// Runs until the broker stops. A broker that `is_new` in the cluster adds itself to each internal

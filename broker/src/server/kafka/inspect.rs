@@ -15,6 +15,7 @@ mod fetchers;
 mod latency;
 mod links;
 mod stats;
+mod tables;
 mod tiering;
 
 use inspect::Query;
@@ -88,6 +89,7 @@ queries! {
     inspect::links::LinksQuery => links::report;
     inspect::links::AlterLink => links::alter;
     inspect::shards::ShardsQuery => stats::shards;
+    inspect::tables::TablesQuery => tables::report;
     inspect::tiering::TieringQuery => tiering::report;
     inspect::tiering::RemoteLogsQuery => tiering::remote_logs;
     inspect::latency::SummaryQuery => latency::summary;

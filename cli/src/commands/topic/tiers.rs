@@ -1,12 +1,13 @@
-//! The part of `corelog topic describe` that shows a tiered topic's local and remote data.
+//! The part of `corelog topic describe` that shows a topic's data in the object store.
 
 use std::time::Duration;
 
-use client::{Admin, ConfigEntry};
+use client::tables::TableStatus;
+use client::{Admin, Cluster, ConfigEntry};
 use inspect::tiering::{TieredPartition, TieringQuery};
-use metadata::config::REMOTE_STORAGE_ENABLE;
+use metadata::config::{ICEBERG_ENABLE, REMOTE_STORAGE_ENABLE};
 
-use crate::support::print::new_table;
+use crate::support::print::{new_table, note};
 use crate::support::size::human_bytes;
 
 /// Returns the reports of the partitions' leaders. Empty if the topic is not tiered, or if the
@@ -27,6 +28,21 @@ pub(super) async fn of(
     let mut partitions: Vec<_> = reports.flat_map(|report| report.partitions).collect();
     partitions.sort_by_key(|it| it.partition);
     partitions
+}
+
+/// Returns the topic's Iceberg table, followed by those of earlier topics with its name.
+pub(super) async fn tables(
+    cluster: &Cluster,
+    topic: &str,
+    configs: &[ConfigEntry],
+) -> Vec<TableStatus> {
+    if !configs.iter().any(|it| it.name == ICEBERG_ENABLE) {
+        return Vec::new();
+    }
+    let described = client::tables::describe(cluster, Some(topic), true).await;
+    described
+        .inspect_err(|error| note!("cannot describe the Iceberg table: {error}"))
+        .unwrap_or_default()
 }
 
 /// Formats the reports as a table and one line for each error.

@@ -52,7 +52,7 @@ pub(super) fn caches(allowance: &ResourceLimits) -> u64 {
 }
 
 /// Returns the memory limit of the services process in bytes, by default a quarter of the memory.
-pub(super) fn services_memory(
+pub(crate) fn services_memory(
     configured: Option<u64>,
     allowance: &ResourceLimits,
 ) -> Result<u64, CliError> {

@@ -36,9 +36,13 @@ pub(crate) fn run() -> Result<(), CliError> {
         tracing::warn!(%error, "cannot raise the OOM score of the services process");
     }
     let (folder, io) = (Path::new(&config.folder), parse_io(config.io.as_deref())?);
-    let registry = config.registry.map(|it| it.start(folder, io, Some(&broker))).transpose()?;
+    let registry = config
+        .registry
+        .map(|it| it.start_registry(folder, io, Some(&broker), config.iceberg.is_some()))
+        .transpose()?;
     let console = config.console.map(|it| it.start(folder, io, &broker)).transpose()?;
-    match receive_connections(&[registry, console]) {
+    let iceberg = config.iceberg.map(|it| it.start(folder, io, Some(&broker))).transpose()?;
+    match receive_connections(&[registry, console, iceberg]) {
         // The broker stopped before it had read the readiness message.
         Err(rustix::io::Errno::PIPE | rustix::io::Errno::CONNRESET) | Ok(()) => Ok(()),
         Err(error) => Err(CliError::Services(error.into())),

@@ -149,7 +149,7 @@ impl Shared {
         SERVICES_STATUS.pid.store(pid, Ordering::Relaxed);
         tracing::debug!(pid, "the services process is ready");
         sources.extend(self.listeners.iter().map(|it| PollFd::new(&it.socket, PollFlags::IN)));
-        let (mut checked, mut missed) = (None, [0; 2]);
+        let (mut checked, mut missed) = (None, [0; 3]);
         loop {
             if checked.is_none_or(|at: Instant| at.elapsed() >= HEARTBEAT_INTERVAL) {
                 checked = Some(Instant::now());
@@ -188,7 +188,7 @@ impl Shared {
     }
 
     /// `missed` counts the checks since each service's last heartbeat.
-    fn count_missed_heartbeat(&self, missed: &mut [u32; 2]) -> io::Result<()> {
+    fn count_missed_heartbeat(&self, missed: &mut [u32; 3]) -> io::Result<()> {
         for HttpListener { service, .. } in &self.listeners {
             missed[*service as usize] += 1;
             if missed[*service as usize] > MISSED_HEARTBEATS_MAX {

@@ -171,6 +171,7 @@ impl FetchSession<'_> {
                 outcomes[position] = Some(FetchedPart {
                     error: result.error_code,
                     log_start: result.log_start_offset,
+                    diverging_epoch: result.diverging_epoch.epoch,
                     truncated_at: Some(result.diverging_epoch.end_offset).filter(|it| *it >= 0),
                     readable_end: readable_end(ends),
                     aborted: aborted.collect(),
@@ -187,6 +188,7 @@ impl FetchSession<'_> {
                 outcomes[position] = Some(FetchedPart {
                     error: ErrorCode::None,
                     log_start: -1,
+                    diverging_epoch: -1,
                     truncated_at: None,
                     readable_end: readable_end(ends),
                     aborted: Vec::new(),

@@ -140,6 +140,7 @@ impl NativeConnection {
             let Some(&index) = indexes.get(&outcome.partition) else { continue };
             outcomes[index] = Some(FetchedPart {
                 log_start: -1,
+                diverging_epoch: -1,
                 truncated_at: None,
                 error: outcome.error,
                 readable_end: match limits.isolation {

@@ -98,6 +98,26 @@ pub(crate) async fn get_balancer(request: &Request) -> Result<Response> {
 }
 
 #[derive(Serialize, ToSchema)]
+struct TableList {
+    /// As `corelog table list --json` prints them.
+    #[schema(value_type = Vec<Object>)]
+    tables: Vec<client::tables::TableStatus>,
+}
+
+/// Returns the Iceberg table of a topic, and those of earlier topics with its name. Needs
+/// `describe` on the cluster and `read` on the topic `_iceberg`.
+#[utoipa::path(get, path = "/topics/{topic}/tables", responses((status = 200, body = TableList)))]
+pub(crate) async fn list_tables(request: &Request) -> Result<Response> {
+    let tables = match request.admin.has_inspect().await? {
+        true => {
+            client::tables::describe(&request.identity.queries, Some(request.path(0)), true).await?
+        }
+        false => Vec::new(),
+    };
+    request.reply(&TableList { tables })
+}
+
+#[derive(Serialize, ToSchema)]
 struct LinkList {
     /// As `corelog link status --json` prints them, but with only one partition for each topic: the
     /// first in the most serious state.

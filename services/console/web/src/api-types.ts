@@ -493,6 +493,10 @@ export type SubjectRow = {
   version: number | null;
 };
 
+export type TableList = {
+  tables: Array<any>;
+};
+
 export type TierStatus = {
   last_error: string | null;
   local_bytes: number;

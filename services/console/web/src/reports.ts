@@ -192,3 +192,20 @@ export interface LinkStatus extends MirrorLag {
   obstacles: { subject: string; reason: string }[];
   topics: MirrorStatus[];
 }
+
+export interface TableStatus {
+  name: string;
+  state: string;
+  error: string | null;
+  lag: number | null;
+  committed_ms: number;
+  rows: number;
+  files: number;
+  bytes: number;
+  bad_records: number;
+  gaps: number;
+  new_gaps: number;
+  last_gap: string | null;
+  location: string | null;
+  catalog: string | null;
+}

@@ -101,6 +101,7 @@ const ROUTES = [
   ["list_reassignments", "/reassignments", OBSERVERS],
   ["get_balancer", "/balancer", OBSERVERS],
   ["list_links", "/links", OBSERVERS],
+  ["list_tables", "/topics/secret/tables", OBSERVERS],
   ["plan_reassignment", "/reassignments/plan", OBSERVERS],
   [
     "start_reassignment",

@@ -14,10 +14,7 @@ impl AvroSchema {
     pub(crate) fn decode(&self, body: &[u8], budget: &WorkBudget) -> Result<String> {
         let mut decoder = Decoder { schema: self, input: body, out: String::new(), budget };
         decoder.value(self.root)?;
-        match decoder.input.len() {
-            0 => Ok(decoder.out),
-            extra => Err(invalid_data("", format!("{extra} bytes follow the end of the value"))),
-        }
+        decoder.expect_end().map(|()| decoder.out)
     }
 
     pub(crate) fn encode(&self, value: &Json, out: &mut Vec<u8>) -> Result<()> {
@@ -74,7 +71,7 @@ impl AvroSchema {
     }
 
     /// Whether a JSON value of this union needs the name of its branch.
-    fn is_ambiguous(&self, branches: &[NodeId]) -> bool {
+    pub(super) fn is_ambiguous(&self, branches: &[NodeId]) -> bool {
         branches.iter().filter(|&&id| self.nodes[id].kind != Kind::Null).nth(1).is_some()
     }
 }
@@ -84,14 +81,40 @@ fn logical_type(node: &Node, budget: &WorkBudget) -> Result<Option<LogicalType>>
     Ok(LogicalType::of(node))
 }
 
-struct Decoder<'a> {
-    schema: &'a AvroSchema,
-    input: &'a [u8],
-    out: String,
-    budget: &'a WorkBudget,
+pub(super) struct Decoder<'a, 'b> {
+    pub(super) schema: &'a AvroSchema,
+    pub(super) input: &'a [u8],
+    pub(super) out: String,
+    pub(super) budget: &'b WorkBudget,
 }
 
-impl<'a> Decoder<'a> {
+impl<'a> Decoder<'a, '_> {
+    pub(super) fn expect_end(&self) -> Result<()> {
+        match self.input.len() {
+            0 => Ok(()),
+            extra => Err(invalid_data("", format!("{extra} bytes follow the end of the value"))),
+        }
+    }
+
+    pub(super) fn boolean(&mut self) -> Result<bool> {
+        match self.array()? {
+            [byte @ (0 | 1)] => Ok(byte == 1),
+            _ => Err(invalid_data("", "a boolean is neither 0 nor 1")),
+        }
+    }
+
+    /// Returns the number of items in the next block of an array or map; 0 at its end.
+    pub(super) fn block(&mut self) -> Result<u64> {
+        let count: i64 = self.integer()?;
+        if count < 0 {
+            // A negative count is followed by the size of the block in bytes.
+            self.integer::<u64>()?;
+        }
+        // Items can be zero bytes long, so the length of the input does not bound the count.
+        self.budget.spend(usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX))?;
+        Ok(count.unsigned_abs())
+    }
+
     fn emit(&mut self, text: impl Display) -> Result<()> {
         let text = text.to_string();
         self.budget.spend(text.len() / 16)?;
@@ -99,30 +122,30 @@ impl<'a> Decoder<'a> {
         at_most(self.out.len(), MAX_DECODED_BYTES, "bytes of decoded JSON")
     }
 
-    fn integer<T: TryFrom<i64>>(&mut self) -> Result<T> {
+    pub(super) fn integer<T: TryFrom<i64>>(&mut self) -> Result<T> {
         let value = read_zigzag(&mut self.input).and_then(|value| T::try_from(value).ok());
         value.ok_or_else(|| invalid_data("", "an integer is truncated or out of range"))
     }
 
-    fn take(&mut self, length: usize) -> Result<&'a [u8]> {
+    pub(super) fn take(&mut self, length: usize) -> Result<&'a [u8]> {
         self.input.split_off(..length).ok_or_else(|| invalid_data("", "the data is truncated"))
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N]> {
+    pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N]> {
         self.take(N)?.try_into().map_err(|error| invalid_data("", error))
     }
 
-    fn string(&mut self) -> Result<&'a str> {
+    pub(super) fn string(&mut self) -> Result<&'a str> {
         let length = self.integer()?;
         str::from_utf8(self.take(length)?).map_err(|error| invalid_data("", error))
     }
 
-    fn choice<T>(&mut self, choices: &'a [T]) -> Result<&'a T> {
+    pub(super) fn choice<T>(&mut self, choices: &'a [T]) -> Result<&'a T> {
         let index: usize = self.integer()?;
         choices.get(index).ok_or_else(|| invalid_data("", format!("index {index} is out of range")))
     }
 
-    fn value(&mut self, id: NodeId) -> Result<()> {
+    pub(super) fn value(&mut self, id: NodeId) -> Result<()> {
         let (budget, schema) = (self.budget, self.schema);
         let _level = budget.descend()?;
         match &schema.nodes[id].kind {
@@ -155,10 +178,7 @@ impl<'a> Decoder<'a> {
 
     fn leaf(&mut self, node: &'a Node) -> Result<()> {
         let value = match &node.kind {
-            Kind::Boolean => match self.array()? {
-                [byte @ (0 | 1)] => Json::Bool(byte == 1),
-                _ => return Err(invalid_data("", "a boolean is neither 0 nor 1")),
-            },
+            Kind::Boolean => Json::Bool(self.boolean()?),
             Kind::Int => Json::Number(self.integer::<i32>()?.to_string()),
             Kind::Long => Json::Number(self.integer::<i64>()?.to_string()),
             Kind::Float => match f32::from_le_bytes(self.array()?) {
@@ -181,17 +201,11 @@ impl<'a> Decoder<'a> {
         self.emit(if is_map { '{' } else { '[' })?;
         let mut index = 0_usize;
         loop {
-            let count: i64 = self.integer()?;
+            let count = self.block()?;
             if count == 0 {
                 return self.emit(if is_map { '}' } else { ']' });
             }
-            if count < 0 {
-                // A negative count is followed by the size of the block in bytes.
-                self.integer::<u64>()?;
-            }
-            // Items can be zero bytes long, so the length of the input does not bound the count.
-            self.budget.spend(usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX))?;
-            for _ in 0..count.unsigned_abs() {
+            for _ in 0..count {
                 self.emit(if index > 0 { "," } else { "" })?;
                 if is_map {
                     let key = self.string()?;

@@ -121,12 +121,7 @@ impl LogicalType {
             (Self::LocalTimestamp(unit), Json::String(text)) => {
                 (parse_local(text)?.duration_since(EPOCH), unit)
             }
-            // The range of `Timestamp` ends before 9999-12-31, a common value for "no end".
-            (Self::Timestamp(unit), Json::String(text)) => {
-                let (local, offset) = text.split_at(text.rfind(['Z', '+', '-'])?);
-                let epoch: Timestamp = format!("{EPOCH}{offset}").parse().ok()?;
-                (parse_local(local)?.duration_since(EPOCH) + epoch.as_duration(), unit)
-            }
+            (Self::Timestamp(unit), Json::String(text)) => (parse_timestamp(text)?, unit),
             _ => return None,
         };
         (since.as_nanos() % unit == 0).then(|| Json::Number((since.as_nanos() / unit).to_string()))
@@ -174,6 +169,18 @@ pub(crate) fn parse_time(text: &str) -> Option<Time> {
         && !text.contains(":60")
         && text.bytes().all(|it| matches!(it, b'0'..=b':' | b'.'));
     text.parse().ok().filter(|_| is_plain)
+}
+
+/// Returns the time since the Unix epoch. The range of `Timestamp` ends before 9999-12-31, a common
+/// value for "no end".
+pub(crate) fn parse_timestamp(text: &str) -> Option<SignedDuration> {
+    let (local, offset) = text.split_at(text.rfind(['Z', '+', '-'])?);
+    let epoch: Timestamp = format!("{EPOCH}{offset}").parse().ok()?;
+    Some(parse_local(local)?.duration_since(EPOCH) + epoch.as_duration())
+}
+
+pub(crate) fn days_since_epoch(date: Date) -> i64 {
+    date.duration_since(EPOCH.date()).as_hours() / 24
 }
 
 fn parse_local(text: &str) -> Option<DateTime> {

@@ -20,7 +20,11 @@ impl ProtobufSchema {
         let indexes = read_indexes(&mut body)
             .ok_or_else(|| invalid_data("", "the message indexes are malformed"))?;
         let message = measure::decode(self.message_at(&indexes)?, body, budget)?;
-        check(&message, 0, budget)?;
+        Self::to_json(&message, budget)
+    }
+
+    pub(super) fn to_json(message: &DynamicMessage, budget: &WorkBudget) -> Result<String> {
+        check(message, 0, budget)?;
         let options = SerializeOptions::new()
             .stringify_64_bit_integers(false)
             .use_proto_field_name(true)
@@ -92,7 +96,7 @@ impl ProtobufSchema {
         self.files.last().ok_or_else(|| invalid("the schema is empty"))
     }
 
-    fn message_at(&self, indexes: &[usize]) -> Result<MessageDescriptor> {
+    pub(crate) fn message_at(&self, indexes: &[usize]) -> Result<MessageDescriptor> {
         let missing = || invalid_data("", format!("the schema has no message at {indexes:?}"));
         let file = self.main()?;
         let (mut name, mut declared) = (file.package.clone(), &file.declarations);
@@ -121,7 +125,7 @@ impl ProtobufSchema {
     }
 }
 
-fn read_indexes(input: &mut &[u8]) -> Option<Vec<usize>> {
+pub(crate) fn read_indexes(input: &mut &[u8]) -> Option<Vec<usize>> {
     let mut next = || usize::try_from(read_zigzag(input)?).ok();
     match next()? {
         0 => Some(vec![0]),

@@ -44,6 +44,7 @@ import {
 } from "../format";
 import { go, param, setParams, to } from "../router";
 import { lacks, useMayInspect, useSession } from "../session";
+import { IcebergTables } from "./iceberg";
 import { RecordBrowser } from "./records";
 
 function retention({ cleanup_policy, retention_ms }: TopicRow): string {
@@ -269,7 +270,9 @@ const TABS = ["Records", "Partitions", "Settings"];
 export function Topic({ name }: { name: string }) {
   const poll = usePoll<TopicDetail>(path`/topics/${name}`);
   const mayInspect = useMayInspect();
-  const [tab, data, onCluster] = [currentTab(TABS), poll.data, useSession().operations];
+  const hasTable = poll.data?.configs.some((it) => it.name === "iceberg.enable");
+  const tabs = hasTable ? [...TABS, "Iceberg"] : TABS;
+  const [tab, data, onCluster] = [currentTab(tabs), poll.data, useSession().operations];
   const denial = (operation: string) => lacks(data?.operations ?? [], operation, "this topic");
   return (
     <>
@@ -322,7 +325,8 @@ export function Topic({ name }: { name: string }) {
             {data.tier?.last_error && (
               <Notice tone="warning">Tiered storage fails: {visible(data.tier.last_error)}</Notice>
             )}
-            <Tabs tabs={TABS} />
+            <Tabs tabs={tabs} />
+            {tab === "Iceberg" && <IcebergTables topic={name} />}
             {tab === "Records" && <RecordBrowser detail={data} />}
             {tab === "Partitions" && <Partitions detail={data} />}
             {tab === "Settings" && (

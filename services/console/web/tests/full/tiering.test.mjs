@@ -48,3 +48,18 @@ test("listing, counting and exporting include tiered records", async () => {
   await page.sees("Waiting for upload");
   assert.deepEqual(page.errors, []);
 });
+
+test("a topic shows its Iceberg table and how to query it", async () => {
+  mkdirSync(join(WORK, "lake"));
+  const dev = await startDev("", "--object-storage", `file://${WORK}/lake`);
+  await dev.api("POST", "/topics", { name: "shop.orders", configs: { "iceberg.enable": "true" } });
+  await dev.cli(["produce", "shop.orders"], "one\ntwo\n");
+  await eventually(async () => {
+    const { tables } = await dev.api("GET", "/topics/shop.orders/tables");
+    assert.equal(tables[0].bad_records, 2);
+  });
+  const page = await openPage(`${dev.url}/#/topics/shop.orders?tab=iceberg`);
+  await page.sees("Bad records");
+  await page.sees('lake.kafka."shop_orders"');
+  assert.deepEqual(page.errors, []);
+});

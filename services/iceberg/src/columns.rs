@@ -1,0 +1,163 @@
+//! Splits nested rows into leaf columns with repetition and definition levels (Melnik et al.,
+//! "Dremel", 2010, section 4). Pure.
+
+use std::ops::Range;
+
+use service_schemas::typed::{Datum, ValueType};
+
+use crate::schema::{Binding, Column};
+
+/// The memory of one value or null apart from its bytes: two levels and a word.
+pub(crate) const ENTRY_BYTES: usize = 12;
+
+/// The buffered values of one leaf column.
+#[derive(Default)]
+pub(crate) struct Leaf {
+    pub(crate) definitions: Vec<i16>,
+    pub(crate) repetitions: Vec<i16>,
+    /// For each value that is not null: an integer, the bits of a double, or its end in `bytes`.
+    pub(crate) words: Vec<i64>,
+    pub(crate) bytes: Vec<u8>,
+}
+
+/// The place of a column among the leaves.
+pub(crate) struct Layout {
+    kind: ValueType,
+    /// The definition level of a value that is not null.
+    definition: i16,
+    /// The repetition level of all items of a list or map but the first.
+    repetition: i16,
+    leaves: Range<usize>,
+    children: Vec<Layout>,
+}
+
+/// Returns the layout of each column, and empty leaves.
+pub(crate) fn lay_out(columns: &[Column]) -> (Vec<Layout>, Vec<Leaf>) {
+    let mut leaves = Vec::new();
+    (columns.iter().map(|it| Layout::new(it, 0, 0, &mut leaves)).collect(), leaves)
+}
+
+/// Pairs sibling columns with their values.
+fn bound<'a>(
+    layouts: &'a [Layout],
+    binding: &'a Binding,
+    values: &'a [Datum<'a>],
+) -> impl Iterator<Item = (&'a Layout, &'a Binding, &'a Datum<'a>)> {
+    layouts.iter().enumerate().map(move |(at, layout)| match binding.0.get(at) {
+        Some(Some((field, inner))) => (layout, inner, &values[*field]),
+        _ => (layout, binding, &Datum::Null),
+    })
+}
+
+/// The memory that [`append`] would add; possibly less if that is above `limit`.
+pub(crate) fn size(
+    layouts: &[Layout],
+    binding: &Binding,
+    values: &[Datum<'_>],
+    limit: usize,
+) -> usize {
+    let mut total = 0;
+    for (layout, binding, value) in bound(layouts, binding, values) {
+        match value {
+            Datum::Nested(items) if !items.is_empty() => {
+                for item in layout.items(items) {
+                    let Some(left) = limit.checked_sub(total) else { return total };
+                    total += size(&layout.children, binding, item, left);
+                }
+            }
+            Datum::Bytes(bytes) => total += ENTRY_BYTES + bytes.len(),
+            Datum::Decimal(_) => total += ENTRY_BYTES + size_of::<i128>(),
+            _ => total += ENTRY_BYTES * layout.leaves.len(),
+        }
+    }
+    total
+}
+
+/// Adds one value to each of some sibling columns. `repetition` is 0 for a new row.
+pub(crate) fn append(
+    layouts: &[Layout],
+    binding: &Binding,
+    values: &[Datum<'_>],
+    repetition: i16,
+    leaves: &mut [Leaf],
+) {
+    for (layout, binding, value) in bound(layouts, binding, values) {
+        let first = &mut leaves[layout.leaves.start];
+        match value {
+            Datum::Nested(items) if !items.is_empty() => {
+                for (at, item) in layout.items(items).enumerate() {
+                    append(
+                        &layout.children,
+                        binding,
+                        item,
+                        if at == 0 { repetition } else { layout.repetition },
+                        leaves,
+                    );
+                }
+                continue;
+            }
+            Datum::Null | Datum::Nested(_) => {}
+            Datum::Boolean(it) => first.words.push((*it).into()),
+            Datum::Integer(it) => first.words.push(*it),
+            Datum::Real(it) => first.words.push(it.to_bits().cast_signed()),
+            Datum::Decimal(it) => first.push_bytes(&it.to_be_bytes()),
+            Datum::Bytes(it) => first.push_bytes(it),
+        }
+        for leaf in &mut leaves[layout.leaves.clone()] {
+            leaf.definitions.push(layout.definition - i16::from(matches!(value, Datum::Null)));
+            leaf.repetitions.push(repetition);
+        }
+    }
+}
+
+impl Layout {
+    fn new(column: &Column, definition: i16, repetition: i16, leaves: &mut Vec<Leaf>) -> Self {
+        let repeats = i16::from(matches!(column.kind, ValueType::List | ValueType::Map));
+        let (definition, repetition) =
+            (definition + i16::from(!column.required), repetition + repeats);
+        let first = leaves.len();
+        leaves.extend(column.children.is_empty().then(Leaf::default));
+        let children = column
+            .children
+            .iter()
+            .map(|it| Self::new(it, definition + repeats, repetition, leaves))
+            .collect();
+        Self { kind: column.kind, definition, repetition, leaves: first..leaves.len(), children }
+    }
+
+    /// Splits a nested value into the values of the children: once for a struct, else for each
+    /// item.
+    fn items<'a, T>(&self, values: &'a [T]) -> std::slice::Chunks<'a, T> {
+        values.chunks(if self.kind == ValueType::Struct {
+            values.len()
+        } else {
+            self.children.len()
+        })
+    }
+}
+
+impl Leaf {
+    pub(crate) fn push_bytes(&mut self, bytes: &[u8]) {
+        self.bytes.extend_from_slice(bytes);
+        self.words.push(self.bytes.len() as i64);
+    }
+
+    /// Where the value with this index is in `bytes`.
+    pub(crate) fn range(&self, index: usize) -> Range<usize> {
+        index.checked_sub(1).map_or(0, |it| self.words[it] as usize)..self.words[index] as usize
+    }
+
+    /// The value in each row of an optional top-level column of bytes.
+    pub(crate) fn optional_bytes(&self) -> impl Iterator<Item = Option<&[u8]>> {
+        let mut values = (0..self.words.len()).map(|at| &self.bytes[self.range(at)]);
+        self.definitions.iter().map(move |level| (*level > 0).then(|| values.next())?)
+    }
+
+    /// Returns a sibling or cousin that is always null. The two share the levels up to these.
+    pub(crate) fn null_relative(&self, definition: i16, repetition: i16) -> Self {
+        let levels =
+            self.definitions.iter().zip(&self.repetitions).filter(|it| *it.1 <= repetition);
+        let (definitions, repetitions) = levels.map(|it| (definition.min(*it.0), *it.1)).unzip();
+        Self { definitions, repetitions, ..Self::default() }
+    }
+}
