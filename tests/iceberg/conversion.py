@@ -144,6 +144,18 @@ def bad_records(rig):
     assert json.loads(rig.run("topic", "describe", "t", "--json"))["iceberg"]["bad_records"] == len(bad) == rig.metric("bad_records_total")
 
 
+def expensive_schemas(rig):
+    rig.start(settings='services-memory = "256MiB"')
+    rig.create("t")
+    symbol, aliased = "S" * 100_000, record("R", **{"n" * 120 + str(it): "null" for it in range(300)})
+    for field in aliased["fields"]:
+        field["aliases"] = [field["name"] + it * 120 for it in "abcdefg"]
+    serialize = rig.avro("t", array({"type": "enum", "name": "E", "symbols": [symbol]}))
+    rig.send("t", [*(serialize([symbol] * it) for it in [80, 335] * 3), rig.avro("t", aliased)({})])
+    rig.wait("t", rows=7, bad_records=3)
+    assert len(json.dumps(rig.metadata("t"))) < 300_000 and "restarting it" not in rig.broker.log.read_text()
+
+
 def random_avro_type(depth, in_union=False):
     kind, name = random.choice(["leaf", "array", "map", "record"] + ["union"] * (not in_union)), f"N{random.getrandbits(40)}"
     if depth == 0 or kind == "leaf":

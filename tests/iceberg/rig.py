@@ -146,7 +146,7 @@ class Rig(contextlib.ExitStack):
         manifests = {it.manifest_path: it for snapshot in loaded.snapshots() for it in snapshot.manifests(loaded.io)}
         needed = [loaded.metadata_location, "version-hint.text", *manifests, *(it.manifest_list for it in loaded.snapshots()),
                   *(it.data_file.file_path for manifest in manifests.values() for it in manifest.fetch_manifest_entry(loaded.io))]
-        stored = (self.store.root / "iceberg" / os.path.basename(loaded.location())).glob("*/*")
+        stored = (self.store.root / "iceberg" / os.path.basename(loaded.location())).rglob("*-*.*")
         return {it.name for it in stored}, set(map(os.path.basename, needed))
 
     def await_sweep(self, table):

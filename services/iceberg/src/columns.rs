@@ -14,7 +14,9 @@ pub(crate) const ENTRY_BYTES: usize = 12;
 #[derive(Default)]
 pub(crate) struct Leaf {
     pub(crate) definitions: Vec<i16>,
+    /// [`append`] fills it only if the leaf `is_repeated`: if it is in a list or map.
     pub(crate) repetitions: Vec<i16>,
+    is_repeated: bool,
     /// For each value that is not null: an integer, the bits of a double, or its end in `bytes`.
     pub(crate) words: Vec<i64>,
     pub(crate) bytes: Vec<u8>,
@@ -105,7 +107,9 @@ pub(crate) fn append(
         }
         for leaf in &mut leaves[layout.leaves.clone()] {
             leaf.definitions.push(layout.definition - i16::from(matches!(value, Datum::Null)));
-            leaf.repetitions.push(repetition);
+            if leaf.is_repeated {
+                leaf.repetitions.push(repetition);
+            }
         }
     }
 }
@@ -116,7 +120,12 @@ impl Layout {
         let (definition, repetition) =
             (definition + i16::from(!column.required), repetition + repeats);
         let first = leaves.len();
-        leaves.extend(column.children.is_empty().then(Leaf::default));
+        leaves.extend(
+            column
+                .children
+                .is_empty()
+                .then(|| Leaf { is_repeated: repetition > 0, ..Leaf::default() }),
+        );
         let children = column
             .children
             .iter()
@@ -137,6 +146,18 @@ impl Layout {
 }
 
 impl Leaf {
+    /// Keeps the memory that the next row group will probably need.
+    pub(crate) fn clear(&mut self) {
+        fn clear<T>(buffer: &mut Vec<T>) {
+            buffer.shrink_to(2 * buffer.len());
+            buffer.clear();
+        }
+        clear(&mut self.definitions);
+        clear(&mut self.repetitions);
+        clear(&mut self.words);
+        clear(&mut self.bytes);
+    }
+
     pub(crate) fn push_bytes(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
         self.words.push(self.bytes.len() as i64);

@@ -19,8 +19,6 @@ use crate::schema::{Binding, KAFKA_COLUMNS, TableSchema};
 /// The most memory for the typed columns of one row.
 const ROW_BYTES_MAX: usize = 32 << 20;
 const HEADERS_MAX: usize = 100_000;
-/// The estimated memory of parsed schemas at which they are dropped.
-const CACHE_BYTES_MAX: usize = 32 << 20;
 /// The estimated memory that a reader needs for each column of its table.
 const READER_COLUMN_BYTES: usize = 256;
 
@@ -68,6 +66,8 @@ pub(crate) struct Converter {
     subject: String,
     known: BTreeMap<SchemaId, KnownSchema>,
     cached_bytes: usize,
+    /// The memory for one row. Parsed schemas may take four times as much, by a high estimate.
+    bytes_max: usize,
     kafka_binding: Binding,
     no_id: Rc<str>,
 }
@@ -77,11 +77,12 @@ fn reason(error: impl std::fmt::Display) -> Rc<str> {
 }
 
 impl Converter {
-    pub(crate) fn new(topic: &str) -> Self {
+    pub(crate) fn new(topic: &str, bytes_max: usize) -> Self {
         Self {
             subject: format!("{topic}-value"),
             known: BTreeMap::new(),
             cached_bytes: 0,
+            bytes_max,
             kafka_binding: Binding::identity(&TableSchema::new().columns),
             no_id: "the value has no schema id".into(),
         }
@@ -91,7 +92,7 @@ impl Converter {
     pub(crate) fn missing(&mut self, record: &RecordView<'_>) -> Option<SchemaId> {
         let (id, _) =
             SchemaId::split(RecordPart::Value.id_header(&record.headers).unwrap_or(record.value?))?;
-        if self.cached_bytes > CACHE_BYTES_MAX {
+        if self.cached_bytes > 4 * self.bytes_max {
             self.known.retain(|known, it| *known == id && it.readers.len() <= 1);
             self.cached_bytes = 0;
         }
@@ -162,7 +163,7 @@ impl Converter {
         file: &mut FileWriter,
     ) -> Result<bool> {
         let (kafka_layouts, layouts) = file.layouts.split_at(KAFKA_COLUMNS);
-        let unbound = Binding::default();
+        let (unbound, limit) = (Binding::default(), ROW_BYTES_MAX.min(self.bytes_max));
         let nulls = || (&unbound, Vec::new(), columns::size(layouts, &unbound, &[], usize::MAX));
         let mut all_headers = record.headers.iter();
         let headers = Vec::from_iter(all_headers.by_ref().take(HEADERS_MAX).map(|it| {
@@ -181,11 +182,9 @@ impl Converter {
             Err(error) => Err(Rc::clone(error)),
             Ok(None) => Ok(nulls()),
             Ok(Some((bound, body))) => bound.reader.read(body).map_err(reason).and_then(|values| {
-                match columns::size(layouts, &bound.binding, &values, ROW_BYTES_MAX) {
-                    bytes @ ..=ROW_BYTES_MAX => Ok((&bound.binding, values, bytes)),
-                    _ => {
-                        Err(reason(format_args!("the columns would exceed {ROW_BYTES_MAX} bytes")))
-                    }
+                match columns::size(layouts, &bound.binding, &values, limit) {
+                    bytes if bytes <= limit => Ok((&bound.binding, values, bytes)),
+                    _ => Err(reason(format_args!("the columns would exceed {limit} bytes"))),
                 }
             }),
         };

@@ -131,13 +131,17 @@ impl FileWriter {
         let mut properties = WriterProperties::builder()
             .set_compression(Compression::ZSTD(ZstdLevel::default()))
             .set_dictionary_page_size_limit(DICTIONARY_BYTES_MAX)
+            .set_column_dictionary_enabled("kafka_offset".into(), false)
             .set_statistics_enabled(EnabledStatistics::Chunk)
             .set_statistics_truncate_length(Some(BOUND_BYTES_MAX))
             .set_offset_index_disabled(true);
         let root = Arc::new(Type::group_type_builder("table").with_fields(fields).build()?);
-        // Bounds omit NaN, so readers that trust them would skip such rows.
+        // Bounds omit NaN, so readers that trust them would skip such rows. In lists, none uses
+        // them.
         for leaf in SchemaDescriptor::new(Arc::clone(&root)).columns() {
-            if matches!(leaf.physical_type(), Physical::FLOAT | Physical::DOUBLE) {
+            if matches!(leaf.physical_type(), Physical::FLOAT | Physical::DOUBLE)
+                || leaf.max_rep_level() > 0
+            {
                 properties = properties
                     .set_column_statistics_enabled(leaf.path().clone(), EnabledStatistics::None);
             }
@@ -181,7 +185,14 @@ impl FileWriter {
     fn flush(&mut self) -> Result<()> {
         if std::mem::take(&mut self.buffered_bytes) > 0 {
             let mut leaves = std::mem::take(&mut self.leaves);
-            self.row_group(&mut |at, column| write_leaf(column, std::mem::take(&mut leaves[at])))?;
+            let all = Vec::from_iter(
+                leaves.iter_mut().map(|it| Bytes::from(std::mem::take(&mut it.bytes))),
+            );
+            self.row_group(&mut |at, column| write_leaf(column, &leaves[at], &all[at]))?;
+            for (leaf, bytes) in leaves.iter_mut().zip(all) {
+                leaf.bytes = bytes.into();
+                leaf.clear();
+            }
             self.leaves = leaves;
         }
         Ok(())
@@ -222,26 +233,32 @@ impl FileWriter {
     }
 }
 
-fn write_leaf(column: &mut ColumnWriter<'_>, mut leaf: Leaf) -> Result<()> {
+/// `all` has the bytes of `leaf`.
+fn write_leaf(column: &mut ColumnWriter<'_>, leaf: &Leaf, all: &Bytes) -> Result<()> {
     fn write<T: DataType>(
         column: &mut ColumnWriterImpl<'_, T>,
         leaf: &Leaf,
         value: impl Fn(usize) -> T::T,
     ) -> Result<()> {
         let values = Vec::from_iter((0..leaf.words.len()).map(value));
-        column.write_batch(&values, Some(&leaf.definitions), Some(&leaf.repetitions)).map(drop)
+        column
+            .write_batch(
+                &values,
+                Some(&leaf.definitions),
+                Some(&leaf.repetitions[..]).filter(|it| !it.is_empty()),
+            )
+            .map(drop)
     }
-    let all = Bytes::from(std::mem::take(&mut leaf.bytes));
     let bytes = |at| ByteArray::from(all.slice(leaf.range(at)));
     let real = |at: usize| f64::from_bits(leaf.words[at].cast_unsigned());
     match column {
-        ColumnWriter::BoolColumnWriter(it) => write(it, &leaf, |at| leaf.words[at] != 0),
-        ColumnWriter::Int32ColumnWriter(it) => write(it, &leaf, |at| leaf.words[at] as i32),
-        ColumnWriter::Int64ColumnWriter(it) => write(it, &leaf, |at| leaf.words[at]),
-        ColumnWriter::FloatColumnWriter(it) => write(it, &leaf, |at| real(at) as f32),
-        ColumnWriter::DoubleColumnWriter(it) => write(it, &leaf, real),
-        ColumnWriter::ByteArrayColumnWriter(it) => write(it, &leaf, bytes),
-        ColumnWriter::FixedLenByteArrayColumnWriter(it) => write(it, &leaf, |at| bytes(at).into()),
+        ColumnWriter::BoolColumnWriter(it) => write(it, leaf, |at| leaf.words[at] != 0),
+        ColumnWriter::Int32ColumnWriter(it) => write(it, leaf, |at| leaf.words[at] as i32),
+        ColumnWriter::Int64ColumnWriter(it) => write(it, leaf, |at| leaf.words[at]),
+        ColumnWriter::FloatColumnWriter(it) => write(it, leaf, |at| real(at) as f32),
+        ColumnWriter::DoubleColumnWriter(it) => write(it, leaf, real),
+        ColumnWriter::ByteArrayColumnWriter(it) => write(it, leaf, bytes),
+        ColumnWriter::FixedLenByteArrayColumnWriter(it) => write(it, leaf, |at| bytes(at).into()),
         ColumnWriter::Int96ColumnWriter(_) => Err(unexpected("INT96")),
     }
 }
@@ -469,7 +486,9 @@ pub(crate) fn merge(columns: &[Column], inputs: &[StoredFile]) -> Result<Encoded
         if live.peek().is_none_or(|next| bytes + decoded_bytes(next.2) > 2 * ROW_GROUP_BYTES) {
             output.row_group(&mut |at, column| {
                 pending.iter().try_for_each(|(file, group)| {
-                    write_leaf(column, file.read_path(*group, &paths[at])?)
+                    let mut leaf = file.read_path(*group, &paths[at])?;
+                    let bytes = std::mem::take(&mut leaf.bytes).into();
+                    write_leaf(column, &leaf, &bytes)
                 })
             })?;
             (pending, bytes) = (Vec::new(), 0);

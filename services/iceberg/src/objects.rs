@@ -30,11 +30,11 @@ pub(crate) enum FileKind {
 }
 
 impl FileKind {
-    const fn affixes(self) -> (&'static str, &'static str) {
+    const fn extension(self) -> &'static str {
         match self {
-            Self::Metadata => ("metadata/", ".metadata.json"),
-            Self::Avro => ("metadata/", ".avro"),
-            Self::Parquet => ("data/", ".parquet"),
+            Self::Metadata => ".metadata.json",
+            Self::Avro => ".avro",
+            Self::Parquet => ".parquet",
         }
     }
 }
@@ -58,8 +58,8 @@ impl FileName {
     /// Parses the end of a key or URL.
     pub(crate) fn of_path(path: &str) -> Option<Self> {
         [FileKind::Metadata, FileKind::Avro, FileKind::Parquet].into_iter().find_map(|kind| {
-            let (directory, extension) = kind.affixes();
-            Self::parse(kind, path.strip_suffix(extension)?.rsplit_once(directory)?.1)
+            Self::parse(kind, path.strip_suffix(kind.extension())?.rsplit_once('/')?.1)
+                .filter(|it| path.ends_with(&it.below("")))
         })
     }
 
@@ -74,8 +74,13 @@ impl FileName {
 
     /// The URL or key of the file, given that of its table.
     pub(crate) fn below(self, table: &str) -> String {
-        let (directory, extension) = self.kind.affixes();
-        format!("{table}/{directory}{self}{extension}")
+        match (self.kind, self.kind.extension()) {
+            // Each page of a listing reads a whole directory of a file system.
+            (FileKind::Parquet, extension) => {
+                format!("{table}/data/{:02x}/{self}{extension}", self.nonce() >> 56)
+            }
+            (_, extension) => format!("{table}/metadata/{self}{extension}"),
+        }
     }
 }
 

@@ -22,6 +22,8 @@ use crate::table::{Sweeper, Table, delete_dropped, recover};
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
 /// No turn starts if the brokers have not confirmed for this long that the store may be changed.
 const PERMISSION_VALIDITY: Duration = Duration::from_secs(15);
+/// The pause of a table that has nothing to do until its entry or its topic changes.
+const UNTIL_CHANGED: Duration = Duration::from_secs(86_400);
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(16);
 const MEMORY_PER_WORKER: u64 = 256 << 20;
@@ -270,9 +272,12 @@ impl Scheduler {
                 complete_ms: world.wall_ms(),
                 ..Job::default()
             });
-            let table = job.state.as_ref().and_then(|it| it.table.as_ref());
+            let known = job
+                .state
+                .as_ref()
+                .and_then(|it| it.table.as_ref().map(|it| &it.entry).or(it.checked.as_ref()));
             if job.topic != topic
-                || table.is_some_and(|it| Some(&it.entry) != self.writer.log.cached(id).as_ref())
+                || known.is_some_and(|it| Some(it) != self.writer.log.cached(id).as_ref())
             {
                 (job.topic, job.due) = (topic, job.due.min(world.now()));
             }
@@ -326,6 +331,7 @@ impl Scheduler {
     async fn work(&self) {
         let (admin, world) = (Admin::new(&self.cluster()), &self.writer.world);
         loop {
+            world.yield_now().await;
             let (id, topic, mut state) = self.next_job().await;
             let began = world.now();
             let due = match self.serve(&admin, id, topic.as_ref(), &mut state).await {
@@ -369,10 +375,12 @@ impl Scheduler {
                 Some(entry) if entry.phase == Phase::Dropping && writer.may_delete.get() => {
                     delete_dropped(writer, id, &entry).await?;
                 }
+                Some(entry) if entry.phase != Phase::Dropping => return Ok(UNTIL_CHANGED),
                 _ => return Ok(DISCOVERY_INTERVAL),
             }
             return Ok(Duration::ZERO);
         };
+        state.checked = None;
         if topic.name.is_empty() {
             return Err(Error::Hidden);
         }

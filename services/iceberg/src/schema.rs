@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use service_schemas::typed::{DECIMAL_DIGITS, Field, MAX_IDENTITIES, MAX_LEAVES, ValueType};
@@ -19,6 +20,7 @@ pub(crate) const POSITION_ID: i32 = 2_147_483_545;
 /// Columns at all levels, including structs, lists and maps.
 const COLUMNS_MAX: i32 = 2 * MAX_LEAVES as i32;
 const NAME_CHARS_MAX: usize = 120;
+const IDENTITY_BYTES_MAX: usize = 24;
 /// The metadata columns of readers.
 const RESERVED: [&str; 7] = [
     "_partition",
@@ -104,7 +106,11 @@ impl TableSchema {
     /// the [`KAFKA_COLUMNS`]. Returns `None` and changes nothing if there would be too many.
     pub(crate) fn bind(&mut self, fields: &[Field]) -> Option<Binding> {
         let mut next = self.clone();
-        let mut binding = bind_struct(&mut next.columns, fields, &mut next.last_column_id);
+        let mut binding = bind_struct(
+            &mut next.columns,
+            &with_short_identities(fields),
+            &mut next.last_column_id,
+        );
         if leaves(&next.columns[KAFKA_COLUMNS..]) > MAX_LEAVES || next.last_column_id > COLUMNS_MAX
         {
             return None;
@@ -118,6 +124,24 @@ impl TableSchema {
     pub(crate) fn to_json(&self) -> Value {
         json!({ "type": "struct", "schema-id": self.id, "fields": fields_json(&self.columns) })
     }
+}
+
+/// Replaces long identities with their digests, because every commit stores them.
+fn with_short_identities(fields: &[Field]) -> Vec<Field> {
+    let short = |text: &String| match text.len() <= IDENTITY_BYTES_MAX
+        && !text.contains(char::is_control)
+    {
+        true => text.clone(),
+        false => digest(&SHA256, text.as_bytes()).as_ref()[..IDENTITY_BYTES_MAX / 2]
+            .iter()
+            .map(|it| format!("{it:02x}"))
+            .collect(),
+    };
+    let shorten = |it: &Field| Field {
+        identities: it.identities.iter().map(short).collect(),
+        ..Field::new(&it.name, it.kind, with_short_identities(&it.children))
+    };
+    fields.iter().map(shorten).collect()
 }
 
 fn leaves(columns: &[Column]) -> usize {
@@ -148,8 +172,12 @@ fn bind_struct(columns: &mut Vec<Column>, fields: &[Field], last_id: &mut i32) -
             *source = candidates.find(|at| fits(column, &fields[*at]) && unbound.remove(at));
         }
     }
-    let mut taken = BTreeSet::from_iter(
-        columns.iter().map(|it| it.name.to_lowercase()).chain(RESERVED.map(str::to_owned)),
+    let mut taken = BTreeMap::from_iter(
+        columns
+            .iter()
+            .map(|it| it.name.to_lowercase())
+            .chain(RESERVED.map(str::to_owned))
+            .map(|it| (it, 1)),
     );
     for at in unbound {
         *last_id += 1;
@@ -197,18 +225,20 @@ fn bind_column(target: &mut Column, field: &Field, last_id: &mut i32) -> Binding
 }
 
 /// Readers take a dot for nesting, rewrite other punctuation in different ways, and ignore case.
-fn free_name(wanted: &str, taken: &mut BTreeSet<String>) -> String {
+/// `taken` has the names in lower case, each with the last number that was appended to it.
+fn free_name(wanted: &str, taken: &mut BTreeMap<String, u32>) -> String {
     let mut base = String::from_iter(
         wanted.chars().take(NAME_CHARS_MAX).map(|it| if it.is_alphanumeric() { it } else { '_' }),
     );
     if base.chars().next().is_none_or(char::is_numeric) {
         base.insert(0, '_');
     }
-    let (mut name, mut number) = (base.clone(), 1);
-    while !taken.insert(name.to_lowercase()) {
-        number += 1;
-        name = format!("{base}_{number}");
+    let (mut name, key) = (base.clone(), base.to_lowercase());
+    while taken.contains_key(&name.to_lowercase()) {
+        name =
+            format!("{base}_{}", taken.entry(key.clone()).and_modify(|it| *it += 1).or_insert(2));
     }
+    taken.insert(name.to_lowercase(), 1);
     name
 }
 

@@ -84,11 +84,11 @@ impl Table {
         let before = positions.clone();
         let mut ingest = Ingest {
             deadline: self.writer.world.now() + READ_TIME_MAX,
+            converter: Converter::new(&topic.name, self.writer.config.record_bytes_max() as usize),
             table: self,
             admin,
             topic,
             view,
-            converter: Converter::new(&topic.name),
             synced: None,
             starts: None,
             file: None,
@@ -169,8 +169,14 @@ impl Ingest<'_> {
     }
 
     fn is_over(&self) -> bool {
+        // A turn rather ends early with a full file, which no merge has to rewrite.
+        let is_full = self
+            .file
+            .as_ref()
+            .is_some_and(|it| it.1.weight() >= self.table.writer.config.file_bytes);
+        let margin = if is_full { READ_TIME_MAX / 2 } else { Duration::ZERO };
         self.changes.data.added.len() >= FILES_MAX
-            || self.table.writer.world.polled_at() > self.deadline
+            || self.table.writer.world.polled_at() + margin > self.deadline
     }
 
     /// Returns whether every partition has reached its end or has failed.

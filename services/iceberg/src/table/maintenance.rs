@@ -264,7 +264,7 @@ impl Table {
             .await?;
         if let Some(at) = is_listed.iter().position(|it| !it) {
             return Err(Error::Missing(format!(
-                "{}/*/*-{:04x}-{:04x}-*",
+                "{}/**/*-{:04x}-{:04x}-*",
                 self.objects.location,
                 used[at] >> 48,
                 (used[at] >> 32) as u16

@@ -85,6 +85,10 @@ impl KeyIndex {
             deleted: BTreeMap::new(),
             unwritten: BTreeMap::new(),
         };
+        let rows = |files: &[DataFile]| files.iter().map(|it| it.rows).sum::<u64>();
+        if rows(&files.recent) > rows(&files.deletes) + index.free_keys() {
+            return Err(Error::Memory("the keys of this upsert table"));
+        }
         let mut all_deleted = read_deletes(objects, files).await?;
         for file in &files.recent {
             let deleted = all_deleted.remove(&file.name).unwrap_or_default();
