@@ -293,8 +293,8 @@ mod tests {
                 .collect()
         }
         // These are servers, or their output is a document.
-        let expected = "dev server coordinator broker registry console dump matrix report \
-                        completions man services";
+        let expected = "dev server coordinator broker registry iceberg console dump matrix \
+                        report completions man services";
         assert_eq!(without_json(&Cli::command()).join(" "), expected);
     }
 

@@ -49,14 +49,18 @@ fn plan_merge(weights: &[u64], limit: u64) -> Option<Range<usize>> {
     let mut ranges = (0..weights.len()).flat_map(|start| {
         (start + 2..=weights.len().min(start + MERGE_FILES_MAX)).rev().map(move |end| start..end)
     });
-    ranges.find(|range| {
+    let similar = ranges.find(|range| {
         let files = &weights[range.clone()];
         let total = files.iter().sum();
         // A merged file is smaller than its inputs, so their sum must exceed a large file's weight.
         total <= limit + limit / 4
             && (total >= limit - limit / 4
                 || files.len() >= MERGE_FILES_MIN && files.iter().all(|it| 4 * it <= total))
-    })
+    });
+    // Where sizes alternate, no range qualifies, and the lightest one keeps the count bounded.
+    let windows = weights.windows(MERGE_FILES_MIN).map(|it| it.iter().sum::<u64>()).zip(0..);
+    let lightest = windows.min().filter(|_| weights.len() > MERGE_FILES_MAX);
+    similar.or(lightest.map(|(_, start)| start..start + MERGE_FILES_MIN))
 }
 
 /// What the sweeps of a table remember. It outlasts a [`Table`], which an error replaces.
