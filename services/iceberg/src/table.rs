@@ -343,7 +343,8 @@ impl Table {
     }
 }
 
-/// Returns the entry for the version in `hint`, if that is newer.
+/// If `hint`, the metadata file that `version-hint.text` names, is newer than that of `entry`,
+/// returns an entry that points to it.
 ///
 /// A hint is written only after its commit. If it is ahead, `_iceberg` has lost that commit, and
 /// going on from the entry would delete rows that the topic may no longer have.

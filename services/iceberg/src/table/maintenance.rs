@@ -227,7 +227,8 @@ impl Table {
         if let Some(retention_ms) = topic.retention_ms {
             self.remove_expired(now_ms.saturating_sub_unsigned(retention_ms)).await?;
         }
-        // With this epoch in the hint, a successor has a later one even if `_iceberg` is lost.
+        // The commit puts this writer's epoch into `version-hint.text`. Even if `_iceberg` is lost,
+        // the next writer then takes a higher epoch, whose files this sweep does not delete.
         if self.metadata.expire(now_ms)
             || metadata_name(&self.entry).is_none_or(|it| it.epoch() < self.entry.epoch)
         {
