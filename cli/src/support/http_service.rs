@@ -76,10 +76,12 @@ impl HttpSettings {
         broker: Option<&LocalBroker>,
         has_iceberg: bool,
     ) -> Result<Server, CliError> {
-        // `services-memory` sets the data limit of the process. Schemas may take half of it; the
-        // other half is for requests and for the other services.
+        // `services-memory` sets the data limit of the process. Schemas may take half of what its
+        // threads and its allocator leave; the rest is for requests and for the other services.
+        const RESERVED_BYTES: u64 = 64 << 20;
         let memory = rustix::process::getrlimit(rustix::process::Resource::Data).current;
         let max_bytes = memory
+            .map(|it| it - RESERVED_BYTES.min(it / 2))
             .and_then(|it| usize::try_from(it / if has_iceberg { 4 } else { 2 }).ok())
             .unwrap_or(usize::MAX);
         self.start(

@@ -151,7 +151,7 @@ fn inherited_metadata_fills_the_registry_without_ending_its_process() {
         |number| registry.try_call("POST /subjects/s/versions", &schema(number)).unwrap();
     let rejected =
         (1..100).find(|number| register(*number).status != 200).expect("the limit is reached");
-    assert!(rejected > 64, "{rejected}");
+    assert!((33..40).contains(&rejected), "{rejected}");
     assert_eq!(registry.code("POST /subjects/s/versions", &schema(100)), 42209);
     assert_eq!(registry.code("GET /schemas", &Value::Null), 42209);
     registry.register("s", &first);
