@@ -13,10 +13,10 @@ use metadata::remote::manifest::{Hole, MANIFEST_SEGMENTS_MAX, TAIL_SEGMENTS};
 use metadata::remote::objects::{Namespace, ObjectKey};
 use metadata::remote::{RemoteLog, RemoteLogChange, RemoteSegment, TieringCommand};
 use protocol::batch::RawBatch;
-use protocol::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicPartition};
+use protocol::{ErrorCode, LeaderEpoch, Offset, TopicPartition};
 use runtime::TaskClass;
 use runtime::sync::Semaphore;
-use storage::{AppendContext, AppendError, AppendOrigin, CompactionBounds, Log, TransactionEnd};
+use storage::{AppendContext, AppendError, AppendOrigin, CompactionBounds, Log};
 
 use super::error::TieringError;
 use super::housekeeping::write_manifest;
@@ -297,6 +297,8 @@ async fn trim(shard: &Shard, log: &Log, start: i64) -> Result<(), TieringError> 
 }
 
 impl Loading<'_> {
+    /// Open transactions stay open, because their transaction coordinator may still commit them.
+    /// `corelog tier restore` aborts those of a lost cluster.
     async fn load(&self, start: i64, segments: &[RemoteSegment]) -> Result<(), TieringError> {
         let (shard, log, id) = (self.shard, self.log, self.log.partition());
         let start = Offset::new(start).unwrap_or_default();
@@ -306,7 +308,6 @@ impl Loading<'_> {
             .await
             .map_err(failed)?;
         self.copy(segments).await?;
-        self.abort_transactions(segments.last().map_or(0, |it| it.uploaded_ms)).await?;
         // A follower with an older log may have records whose tombstones the snapshot lacks.
         let end = log.log_end_offset();
         let removal = if had_records { end } else { Offset::ZERO };
@@ -373,36 +374,8 @@ impl Loading<'_> {
         for batch in load::batches(bytes, 0).filter(|it| it.base >= self.log.log_end_offset().get())
         {
             let batch = RawBatch(&bytes[batch.bytes]).check().map_err(failed)?;
-            // No yield follows the last batch, so that it is written together with the markers.
             self.shard.world.yield_if_needed().await;
             self.retry(|| self.log.append(&batch, context)).await?;
-        }
-        Ok(())
-    }
-
-    /// Aborts the transactions that were open at the end of the snapshot, because their coordinator
-    /// is lost. The markers are the same on every replica that loads the snapshot.
-    async fn abort_transactions(&self, now_ms: i64) -> Result<(), TieringError> {
-        let (epoch, origin) =
-            (self.log.last_epoch().unwrap_or_default(), AppendOrigin::Coordinator);
-        let context = AppendContext { epoch, now_ms, origin, max_timestamp: None };
-        let mut open = self.log.producers();
-        open.retain(|it| it.transaction_start_offset >= 0);
-        open.sort_by_key(|it| it.id);
-        for it in open {
-            let Some((producer, epoch)) = ProducerId::new(it.id).zip(ProducerEpoch::new(it.epoch))
-            else {
-                continue;
-            };
-            let coordinator_epoch = it.coordinator_epoch.max(0);
-            let end = TransactionEnd {
-                producer,
-                epoch,
-                committed: false,
-                coordinator_epoch,
-                bumps_epoch: false,
-            };
-            self.retry(|| self.log.end_transaction(&end, context)).await?;
         }
         Ok(())
     }

@@ -167,6 +167,7 @@ pub async fn restore(
     }
     if !options.dry_run {
         this.until_recovered().await?;
+        this.abort_lost_transactions().await;
     }
     this.compare_with_leaders().await?;
     this.restore_groups(&source.backups, &ends).await;

@@ -345,6 +345,15 @@ impl Log {
         ProducerEpoch::new(open.epoch)
     }
 
+    /// Whether the producer's open transaction was already open in a snapshot from which the log
+    /// was loaded. That sets the superseding offset, which compaction keeps below such records.
+    pub fn has_loaded_transaction(&self, producer: ProducerId) -> bool {
+        self.with_state(|state| {
+            let open = state.transactions.open(producer.get());
+            open.is_some_and(|it| it.first.max(state.log_start) < state.bounds.superseding.get())
+        })
+    }
+
     /// Whether the producer has an open transaction whose records are all from the leader epoch
     /// `epoch` or an earlier one. Records below the log start offset may count as earlier.
     pub fn has_transaction_from(&self, producer: ProducerId, epoch: LeaderEpoch) -> bool {

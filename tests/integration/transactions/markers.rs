@@ -1,5 +1,6 @@
 //! A transaction must complete whatever happens to a partition that still needs its marker.
 
+use inspect::tiering::TieringQuery;
 use protocol::kafka::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
 };
@@ -146,7 +147,11 @@ fn send_to(cluster: &Cluster, leader: usize, producer: &mut Producer, value: &st
 /// Starts three brokers. The transaction coordinator is on broker 1, partition 0 of `t` on brokers
 /// 2 and 3, and partition 1 on brokers 2 and 1.
 fn three_brokers(name: &str) -> Option<Cluster> {
-    let cluster = start_cluster(name, 3, SETTINGS)?;
+    three_brokers_with(name, SETTINGS)
+}
+
+fn three_brokers_with(name: &str, settings: &str) -> Option<Cluster> {
+    let cluster = start_cluster(name, 3, settings)?;
     let mut client = connect(&cluster, 0);
     assert_eq!(client.create("t", 2, &[("min.insync.replicas", "1")]), ErrorCode::None);
     find_coordinator(&mut client, "a");
@@ -188,6 +193,89 @@ fn stalled_partition_does_not_delay_other_markers() {
     end_cluster(cluster);
 }
 
+fn elect_third_broker_uncleanly(cluster: &mut Cluster) {
+    cluster.brokers[1].stop().unwrap();
+    cluster.brokers[2].start().unwrap();
+    // The election fails until the old leader is fenced.
+    eventually("an unclean election", || {
+        cluster
+            .corelog(&["cluster", "elect", "--unclean", "t:0"])
+            .is_ok_and(|it| it.starts_with('1'))
+    });
+}
+
+/// Elects a leader that loads a snapshot, at whose end the returned producer's transaction is open.
+/// `before_election` can write what the snapshot lacks.
+fn load_snapshot(
+    name: &str,
+    store: &tempfile::TempDir,
+    before_election: fn(&mut Producer),
+) -> Option<(Cluster, Producer)> {
+    let config = format!(
+        "object-storage = \"file://{}\"\n{SETTINGS}{}",
+        store.path().display(),
+        crate::lookup::FAST_TIERING
+    );
+    let mut cluster = three_brokers_with(name, &config)?;
+    let mut producer = Producer::over(connect(&cluster, 0), "a", TxnVersion::V1, 600_000);
+    cluster.brokers[2].stop().unwrap();
+    assert_eq!(producer.add(), ErrorCode::None);
+    send_to(&cluster, 1, &mut producer, "first");
+    cluster.corelog(&["topic", "alter", "t", "--set", "cleanup.policy=compact"]).unwrap();
+    let mut leader = connect(&cluster, 1);
+    eventually("a snapshot with the record", || {
+        let compacted = crate::latency::inspect(&mut leader, &TieringQuery::default()).compacted;
+        compacted.iter().any(|it| it.snapshot_end_offset == Some(1))
+    });
+    let away = store.path().with_extension("away");
+    std::fs::rename(store.path(), &away).unwrap();
+    before_election(&mut producer);
+    elect_third_broker_uncleanly(&mut cluster);
+    std::fs::rename(&away, store.path()).unwrap();
+    let mut leader = connect(&cluster, 2);
+    eventually("the snapshot is loaded", || {
+        let compacted = crate::latency::inspect(&mut leader, &TieringQuery::default()).compacted;
+        compacted.iter().any(|it| it.log_end_offset == 1)
+    });
+    // The producer's records have no keys.
+    cluster.corelog(&["topic", "alter", "t", "--set", "cleanup.policy=delete"]).unwrap();
+    Some((cluster, producer))
+}
+
+#[test]
+fn transaction_that_is_open_at_the_end_of_a_loaded_snapshot_can_commit() {
+    let store = tempfile::TempDir::new_in(tests::paths::target()).unwrap();
+    let Some((mut cluster, mut producer)) = load_snapshot("snapshot-commit", &store, |_| {}) else {
+        return;
+    };
+    assert_eq!(producer.end(true), ErrorCode::None);
+    await_states(&mut connect(&cluster, 0), &["a CompleteCommit"]);
+    assert_eq!(read(&mut connect(&cluster, 2), true).values, ["first"]);
+    cluster.brokers[1].start().unwrap();
+    end_cluster(cluster);
+}
+
+#[test]
+fn next_transaction_cannot_commit_aborted_records_of_a_loaded_snapshot() {
+    let store = tempfile::TempDir::new_in(tests::paths::target()).unwrap();
+    let abort = |producer: &mut Producer| {
+        assert_eq!(producer.end(false), ErrorCode::None);
+        await_states(&mut producer.client, &["a CompleteAbort"]);
+    };
+    let Some((mut cluster, mut producer)) = load_snapshot("snapshot-abort", &store, abort) else {
+        return;
+    };
+    assert_eq!(producer.add(), ErrorCode::None);
+    producer.client = connect(&cluster, 2);
+    eventually("the batch is rejected", || {
+        let code = producer.produce("second");
+        assert_ne!(code, ErrorCode::None);
+        code == ErrorCode::InvalidTxnState
+    });
+    cluster.brokers[1].start().unwrap();
+    end_cluster(cluster);
+}
+
 #[test]
 fn marker_lost_in_unclean_election_leaves_transaction_open_on_all_replicas() {
     let Some(mut cluster) = three_brokers("markers-unclean") else { return };
@@ -198,16 +286,7 @@ fn marker_lost_in_unclean_election_leaves_transaction_open_on_all_replicas() {
     send_to(&cluster, 1, &mut producer, "lost");
     assert_eq!(producer.end(true), ErrorCode::None);
     await_states(&mut connect(&cluster, 0), &["a CompleteCommit"]);
-    cluster.brokers[1].stop().unwrap();
-    cluster.brokers[2].start().unwrap();
-    let deadline = Instant::now() + TIMEOUT;
-    // The election fails until the old leader is fenced.
-    while !cluster
-        .corelog(&["cluster", "elect", "--unclean", "t:0"])
-        .is_ok_and(|it| it.starts_with('1'))
-    {
-        assert!(Instant::now() < deadline, "no leader was elected");
-    }
+    elect_third_broker_uncleanly(&mut cluster);
     cluster.brokers[1].start().unwrap();
     cluster.prefer(TIMEOUT, |it| vec![if it.topic == "t" { 2 } else { 1 }]).unwrap();
     let mut reader = connect(&cluster, 1);

@@ -172,6 +172,11 @@ impl Partition {
             let text = "the transaction began before a quorum recovery and must be aborted";
             return Err(ProduceError::new(ErrorCode::InvalidTxnState, text));
         }
+        // Its abort marker may be lost, and the next transaction would then commit its records.
+        if origin != BatchOrigin::Broker && self.log.has_loaded_transaction(id) {
+            let text = "the transaction was open in a loaded snapshot and must be aborted";
+            return Err(ProduceError::new(ErrorCode::InvalidTxnState, text));
+        }
         if let BatchOrigin::Transaction { arrived } = origin
             && self.verifications.sequence_reuse.may_have_aborted_since(id.get(), arrived)
         {

@@ -6,9 +6,14 @@ use std::time::Duration;
 use inspect::tiering::TieringQuery;
 
 use super::{Restore, RestoreError, RestoreEvent};
+use crate::ClientError;
 
 /// How long to wait for leaders if none of them finishes a partition and one reports an error.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long failed aborts are retried, as while the followers copy the restored records.
+const ABORT_TIMEOUT: Duration = Duration::from_secs(60);
+/// A producer that has written more recently may be running, as when a restore is repeated.
+const IDLE_MIN: Duration = Duration::from_secs(30);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How many different errors are shown while waiting.
@@ -60,6 +65,43 @@ impl Restore<'_> {
             }
             world.sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Aborts the transactions that were open at the end of a snapshot, and would otherwise block
+    /// `read_committed` consumers for ever.
+    pub(super) async fn abort_lost_transactions(&mut self) {
+        let (world, partitions) = (self.store.world, &self.report.partitions);
+        let with_records = partitions.iter().filter(|it| !it.offsets.is_empty());
+        let deadline = world.now() + ABORT_TIMEOUT;
+        for topic in BTreeSet::from_iter(with_records.map(|it| &*it.topic)) {
+            while let Err(error) = self.abort_unknown_transactions(topic).await {
+                if world.now() >= deadline {
+                    self.report.left_out.push(format!(
+                        "topic {topic} may have open transactions of the lost cluster, which \
+                         repeating the command aborts: {error}"
+                    ));
+                    break;
+                }
+                world.sleep(POLL_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Those of this cluster's producers count too if they hang, as after a quorum recovery.
+    async fn abort_unknown_transactions(&self, topic: &str) -> Result<(), ClientError> {
+        self.admin.describe_topic(topic).await?;
+        let open = self.admin.open_transactions(topic).await?;
+        if open.is_empty() {
+            return Ok(());
+        }
+        let known = self.admin.list_transactions().await?;
+        let known = BTreeSet::from_iter(known.iter().map(|it| it.producer_id));
+        let hanging = self.admin.hanging_transactions(Some(topic), IDLE_MIN).await?;
+        for it in open.iter().filter(|it| !known.contains(&it.producer_id) || hanging.contains(it))
+        {
+            self.admin.abort_hanging(it).await?;
+        }
+        Ok(())
     }
 
     /// Corrects the report where a leader has less than the store showed. The objects have then
