@@ -192,6 +192,7 @@ async fn supervise(shard: &Rc<Shard>) {
         running.retain(|name, revision| links.get(name).is_some_and(|it| it.revision == *revision));
         states.obstacles.borrow_mut().retain(|(name, _), _| links.contains_key(name));
         states.throttled_until.borrow_mut().retain(|name, _| running.contains_key(name));
+        states.groups_copied.borrow_mut().retain(|name, _| links.contains_key(name));
         states.group_locks.borrow_mut().retain(|(name, _), _| links.contains_key(name));
         for (name, link) in links {
             if running.insert(name.clone(), link.revision).is_none() {

@@ -290,9 +290,28 @@ pub(crate) async fn read(
     group: &str,
     partition: TopicPartition,
 ) -> Result<Option<ShareSnapshot>, ErrorCode> {
+    read_verified(shard, group, partition, async |_| Ok(None)).await
+}
+
+/// Like [`read`], but after an unclean election the start offset is the one at which the leader
+/// will continue. `epoch_end` is the leader's response to OffsetForLeaderEpoch.
+///
+/// # Errors
+/// The share coordinator is not available, or `epoch_end` fails.
+pub(crate) async fn read_verified(
+    shard: &Rc<Shard>,
+    group: &str,
+    partition: TopicPartition,
+    epoch_end: impl AsyncFn(i32) -> Result<Option<(i32, i64)>, ErrorCode>,
+) -> Result<Option<ShareSnapshot>, ErrorCode> {
     let key = SharePartitionKey { group: Arc::from(group), partition };
     let state = persister::read(shard, &key, ADMIN_LEADER_EPOCH).await?;
-    let most = mirrored::position_max(shard, partition, &state.epoch_history);
+    let (history, current) = (&state.epoch_history, leader_epoch(shard, partition).ok());
+    let diverged = match history.last().is_some_and(|it| Some(it.leader_epoch) < current) {
+        true => epochs::divergence_offset(history, epoch_end).await?,
+        false => None,
+    };
+    let most = mirrored::position_max(shard, partition, history).into_iter().chain(diverged).min();
     Ok(state.snapshot.map(|it| match most {
         Some(start) if start < it.start => ShareSnapshot { start, batches: Vec::new() },
         _ => it,

@@ -13,6 +13,7 @@ use protocol::kafka::list_offsets::{
 };
 use protocol::mutation::{self, Bug};
 use protocol::{ErrorCode, TopicPartition};
+use runtime::ShardId;
 use runtime::sync::Semaphore;
 
 use super::{LinkContext, LinkError, note, obstacle};
@@ -20,6 +21,7 @@ use crate::coordinators::groups::{self, TopicOffsets};
 use crate::coordinators::shares;
 use crate::partitions::list_offsets::{OffsetQuery, OffsetSpec, VERIFIED_END, look_up};
 use crate::partitions::scatter;
+use crate::shard::Shard;
 
 pub(super) const TASK: &str = "the group offsets";
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -125,7 +127,11 @@ async fn sync_type(
     let LinkContext { shard, name, link, .. } = context;
     let has_mirrors =
         shard.view.image().links().mirrors_of(name).any(|it| !it.1.state.is_promoted());
+    let (began_ms, mut is_complete) = (shard.world.wall_ms(), pass == Pass::Periodic);
     if link.groups.is_empty() || !has_mirrors && pass != Pass::DryRun {
+        if is_complete {
+            note_copied(context, kind, began_ms).await;
+        }
         return Ok(Vec::new());
     }
     let lock = Rc::clone(
@@ -149,9 +155,9 @@ async fn sync_type(
         });
     while let Some((id, copied)) = copies.next().await {
         let Err(error) = copied else { continue };
-        if matches!(pass, Pass::Precheck | Pass::Final)
-            && !matches!(error, GroupError::Unsupported(_))
-        {
+        let is_temporary = !matches!(error, GroupError::Unsupported(_));
+        is_complete &= !is_temporary;
+        if matches!(pass, Pass::Precheck | Pass::Final) && is_temporary {
             result = Err(LinkError::invalid(format!(
                 "cannot copy group {id:?}, which --groups can leave out: {error}"
             )));
@@ -159,7 +165,28 @@ async fn sync_type(
             obstacles.push(obstacle(&format!("group {id:?}"), &error));
         }
     }
+    if is_complete && result.is_ok() {
+        note_copied(context, kind, began_ms).await;
+    }
     result.map(|()| obstacles)
+}
+
+/// Lets the group coordinators expire the offsets that a complete pass has not renewed.
+async fn note_copied(context: &LinkContext, kind: GroupType, began_ms: i64) {
+    let LinkContext { shard, name, .. } = context;
+    for id in ShardId::all(shard.count()) {
+        let name = name.clone();
+        let noted = shard.on(id, move |shard: Rc<Shard>| async move {
+            let mut all = shard.replication.links.groups_copied.borrow_mut();
+            let copied = all.entry(name).or_default();
+            match kind {
+                GroupType::Consumer => copied.offsets_ms = began_ms,
+                GroupType::Share => copied.share_offsets_ms = began_ms,
+            }
+        });
+        // A shard that has stopped expires nothing.
+        let _gone = noted.await;
+    }
 }
 
 /// Adds this broker's groups to `owned`. After an error, it has as many as could be found.
@@ -304,7 +331,9 @@ async fn copy(
                     Some((end, last))
                         if offset >= end && !mutation::on(Bug::MirrorOffsetNotCapped) =>
                     {
-                        partitions.push((index, end, last, metadata));
+                        // An older epoch shows consumers that the offset is from before a truncation.
+                        let epoch = if epoch < 0 { last } else { epoch.min(last) };
+                        partitions.push((index, end, epoch, metadata));
                     }
                     Some((_, last)) => partitions.push((index, offset, epoch.min(last), metadata)),
                     None if pass == Pass::Final => {

@@ -84,7 +84,7 @@ mod metadata;
 mod offset_commit;
 mod offset_delete;
 mod offset_fetch;
-mod offset_for_leader_epoch;
+pub(in crate::server) mod offset_for_leader_epoch;
 pub(in crate::server) mod produce;
 mod purge_topic;
 mod push_telemetry;

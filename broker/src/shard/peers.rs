@@ -36,8 +36,10 @@ const CALLS_MAX: u64 = 64;
 /// These are fixed, not the newest that this build serves: during a rolling upgrade the receiver
 /// may run an older release. Send a newer version only from a format level on
 /// ([`protocol::formats`]) that implies that every broker serves it.
-const INTER_BROKER_VERSIONS: [(Api, i16); 8] = [
+const INTER_BROKER_VERSIONS: [(Api, i16); 9] = [
     (Api::ListOffsets, 11),
+    // From format level 9 on.
+    (Api::OffsetForLeaderEpoch, 4),
     (Api::AddPartitionsToTxn, 5),
     (Api::WriteTxnMarkers, 2),
     (Api::ShareGroupDescribe, 1),
@@ -298,8 +300,10 @@ mod tests {
         // API key and newest version of the oldest release that can share a cluster with this one.
         // That release rejects key 77 from a broker, which `has_share_members` allows for.
         let previous = [(2, 11), (24, 5), (27, 2), (77, 1), (84, 0), (85, 1), (86, 0), (90, 1)];
-        let sent =
-            Api::ALL.iter().filter_map(|api| Some((api.key(), inter_broker_version(*api)?.number)));
+        let sent = Api::ALL
+            .iter()
+            .filter(|it| **it != Api::OffsetForLeaderEpoch)
+            .filter_map(|api| Some((api.key(), inter_broker_version(*api)?.number)));
         assert_eq!(sent.collect::<Vec<_>>(), previous);
     }
 }

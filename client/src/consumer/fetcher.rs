@@ -18,6 +18,7 @@ use crate::call::{
 use crate::cluster::MissingTopic;
 use crate::error::{ClientError, ConsumeError};
 use crate::view::TopicView;
+use crate::wire::Peer;
 
 /// The offset lookups and fetches to send to one broker.
 #[derive(Default)]
@@ -195,7 +196,43 @@ impl Shared {
             let parts: Vec<FetchPart> = fetches.iter().map(|fetch| fetch.2.clone()).collect();
             let limits = self.limits(&fetches);
             let fetched = peer.fetch(limits, &parts).await;
+            let starting = Vec::from_iter(fetches.iter().filter(|(id, generation, _)| {
+                self.parts.borrow()[id.0].last_batch.is_none_or(|it| it.generation != *generation)
+            }));
             self.handle_fetch(&fetches, fetched);
+            self.look_up_last_epochs(&peer, starting).await;
+        }
+    }
+
+    /// Finds the epoch of the batch before each position whose first fetch had no batch. A mirror's
+    /// batches have lower epochs than its leader, whose own would not show a truncation.
+    async fn look_up_last_epochs(
+        &self,
+        peer: &Peer,
+        mut starting: Vec<&(PartId, Generation, FetchPart)>,
+    ) {
+        let is_idle = |last: &LastBatch, generation, fetch: &FetchPart| {
+            (last.generation, last.next) == (generation, fetch.offset) && fetch.offset > 0
+        };
+        starting.retain(|(id, generation, fetch)| {
+            self.parts.borrow()[id.0].last_batch.is_some_and(|it| is_idle(&it, *generation, fetch))
+        });
+        let lookups = Vec::from_iter(starting.iter().map(|(.., it)| OffsetPart {
+            topic: Rc::clone(&it.topic),
+            partition: it.partition,
+            timestamp: LATEST,
+        }));
+        if lookups.is_empty() {
+            return;
+        }
+        let ends = peer.list_offsets(self.config.isolation, &lookups).await.unwrap_or_default();
+        for ((id, generation, fetch), end) in starting.into_iter().zip(ends) {
+            let last = &mut self.parts.borrow_mut()[id.0].last_batch;
+            if let Some(end) = end.filter(|it| it.offset == fetch.offset && it.leader_epoch >= 0)
+                && let Some(last) = last.as_mut().filter(|it| is_idle(it, *generation, fetch))
+            {
+                last.epoch = end.leader_epoch;
+            }
         }
     }
 

@@ -1,5 +1,6 @@
 //! Scenarios of one mirrored partition: each reason to stop, promotions, and group offsets.
 
+mod group_offsets;
 mod share_groups;
 
 use std::ops::Range;
@@ -113,6 +114,19 @@ impl Site {
         self.world.sleep(10 * SECOND).await;
     }
 
+    /// Runs `write` while a replica is down. That one is then elected, and gets `values`.
+    async fn lose_in_election(&self, write: impl Future<Output = ()>, values: Range<u64>) {
+        self.set("min.insync.replicas", "1").await;
+        self.kill(&self.nodes[1..2]);
+        self.world.sleep(8 * SECOND).await;
+        write.await;
+        self.set("unclean.leader.election.enable", "true").await;
+        self.kill(&self.nodes[2..]);
+        self.restart(&self.nodes[1..2]).await;
+        self.write(values).await;
+        self.restart(&self.nodes[2..]).await;
+    }
+
     /// Checks that the mirror stops and keeps `values`, also through a restart. Then resyncs it
     /// while a replica is down.
     async fn check_stop(&self, state: PartitionState, values: Range<u64>, discard_from: i64) {
@@ -136,16 +150,11 @@ impl Site {
 #[test]
 fn an_unclean_election_stops_the_mirror_and_only_the_tail_is_discarded() {
     play(&[], async |old, new| {
-        old.set("min.insync.replicas", "1").await;
-        old.kill(&old.nodes[1..2]);
-        old.world.sleep(8 * SECOND).await;
-        old.write(10..20).await;
-        new.until_caught_up().await;
-        old.set("unclean.leader.election.enable", "true").await;
-        old.kill(&old.nodes[2..]);
-        old.restart(&old.nodes[1..2]).await;
-        old.write(30..50).await;
-        old.restart(&old.nodes[2..]).await;
+        let write = async {
+            old.write(10..20).await;
+            new.until_caught_up().await;
+        };
+        old.lose_in_election(write, 30..50).await;
         new.check_stop(PartitionState::Diverged, 0..20, 10).await;
         new.check_equal(old).await;
     });
@@ -416,7 +425,8 @@ fn a_forced_promotion_moves_every_group_into_the_log() {
 
 #[test]
 fn a_running_consumer_reads_the_records_that_replace_the_lost_ones() {
-    for (is_native, is_idle) in [(false, false), (true, false), (false, true)] {
+    let idle = [Some(Seek::Latest), Some(Seek::Offset(15))].map(|seek| (false, seek));
+    for (is_native, seek) in [(false, None), (true, None)].into_iter().chain(idle) {
         play(&[], async move |old, new| {
             let cluster = old.connect(is_native).await;
             let consumer = Consumer::new(&cluster, ConsumerConfig::default());
@@ -430,11 +440,12 @@ fn a_running_consumer_reads_the_records_that_replace_the_lost_ones() {
             };
             lose_tail(old, new).await;
             assert_eq!(read().await, Vec::from_iter(0..15));
-            if is_idle {
-                consumer.assign("t", 0, Seek::Latest).await.unwrap();
+            old.link_to(new).await;
+            if let Some(seek) = seek {
+                old.until("a stop", |it| it.state == PartitionState::Diverged).await;
+                consumer.assign("t", 0, seek).await.unwrap();
                 assert!(read().await.is_empty());
             }
-            old.link_to(new).await;
             old.check_stop(PartitionState::Diverged, 0..15, 10).await;
             assert_eq!(read().await, Vec::from_iter(20..30));
         });

@@ -33,13 +33,15 @@ pub(super) async fn run(context: &GroupPartition, shard: &Rc<Shard>) {
     let (check_interval, per_step) =
         (machine.settings.retention_check_interval, shard.config.tuning.offsets_per_step);
     let retention_ms = i64::try_from(machine.settings.retention.as_millis()).unwrap_or(i64::MAX);
-    let (mut checked, mut must_retry) = (world.now(), false);
+    let (loaded_ms, mut checked, mut must_retry) = (world.wall_ms(), world.now(), false);
     memory::measure(shard, context).await;
     while !context.is_closed() && !world.is_stopping() {
         if world.now().since(checked) >= check_interval {
             checked = world.now();
             let expired = |group: &Group| {
-                expired_offsets(&shard.view.image(), group, world.wall_ms(), retention_ms, per_step)
+                let unrenewed_ms =
+                    |at: &_, it: &_| super::mirrored::unrenewed_ms(shard, at, it, loaded_ms);
+                expired_offsets(&unrenewed_ms, group, world.wall_ms(), retention_ms, per_step)
             };
             delete_in_steps(context, shard, "expired", expired).await;
             super::mirrored::expire_share_groups(shard, context, retention_ms).await;
@@ -109,7 +111,7 @@ async fn delete_in_steps(
 
 /// Returns up to `max` partitions whose committed offsets have expired (KIP-211).
 fn expired_offsets(
-    image: &metadata::Image,
+    unrenewed_ms: &dyn Fn(&NamedPartition, &OffsetAndMetadata) -> Option<i64>,
     group: &Group,
     now_ms: i64,
     retention_ms: i64,
@@ -120,7 +122,7 @@ fn expired_offsets(
     let subscribed = LazyCell::new(|| group.kind.subscribed_topics(names));
     let is_unused = |topic: &str| subscribed.as_ref().is_some_and(|all| !all.contains(topic));
     let may_expire = |at: &NamedPartition, it: &OffsetAndMetadata| {
-        super::mirrored::unrenewed_ms(image, at, it, now_ms).is_none_or(|it| it >= retention_ms)
+        unrenewed_ms(at, it).is_none_or(|it| it >= retention_ms)
     };
     let classic = match &group.kind {
         GroupKind::Classic(classic) => classic,
@@ -427,8 +429,7 @@ mod tests {
 
     fn expired_topics(group: &Group, day: i64) -> Vec<String> {
         let partitions =
-            expired_offsets(&metadata::Image::default(), group, day * DAY_MS, 7 * DAY_MS, 9)
-                .into_iter();
+            expired_offsets(&|_, _| None, group, day * DAY_MS, 7 * DAY_MS, 9).into_iter();
         partitions.map(|(topic, _)| topic.as_ref().to_owned()).collect()
     }
 

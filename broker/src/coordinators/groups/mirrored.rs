@@ -15,6 +15,7 @@ use super::state::GroupKind;
 use super::state::GroupPartition;
 use super::{CommitOffsets, TopicOffsets};
 use crate::coordinators::engine::with_coordinator;
+use crate::partitions::partition::mirror::GroupsCopied;
 use crate::shard::Shard;
 
 /// How often, and at which interval, a copy looks for a moment without a local commit in flight.
@@ -78,18 +79,27 @@ pub(super) fn rewound(
     }
 }
 
-/// For how many milliseconds a copied offset could have been renewed, but was not. An outage of the
-/// source does not count, or a failover would find no offsets.
+fn groups_copied(shard: &Shard, mirror: &Mirror) -> GroupsCopied {
+    let all = shard.replication.links.groups_copied.borrow();
+    all.get(&mirror.link).copied().unwrap_or_default()
+}
+
+/// For how many milliseconds a copied offset could have been renewed, but was not. The time in
+/// which records or groups cannot be copied does not count, or a failover would find no offsets.
 pub(super) fn unrenewed_ms(
-    image: &Image,
+    shard: &Shard,
     (topic, index): &NamedPartition,
     found: &OffsetAndMetadata,
-    now_ms: i64,
+    loaded_ms: i64,
 ) -> Option<i64> {
-    let (mirror, partition) = state_of(image, topic, *index).filter(|_| found.is_mirrored)?;
+    let image = shard.view.image();
+    let (mirror, partition) = state_of(&image, topic, *index).filter(|_| found.is_mirrored)?;
+    // A pass that began before the group was loaded here has left it out.
+    let copied_ms = Some(groups_copied(shard, mirror).offsets_ms).filter(|it| *it > loaded_ms);
+    let copied_ms = partition.progress.caught_up_ms.min(copied_ms.unwrap_or(0));
     Some(match mirror.state.is_promoted() {
-        true => now_ms.saturating_sub(mirror.since_ms),
-        false => partition.progress.caught_up_ms.saturating_sub(found.commit_ms),
+        true => shard.world.wall_ms().saturating_sub(mirror.since_ms),
+        false => copied_ms.saturating_sub(found.commit_ms),
     })
 }
 
@@ -117,7 +127,8 @@ pub(super) async fn expire_share_groups(
         let renewed_ms = *share.renewed_ms.get_or_insert_with(|| shard.world.wall_ms());
         let caught_up = share.topic_ids().filter_map(|id| image.topic(id)).map(|topic| {
             let (mirror, first) = state_of(&image, &topic.name, 0)?;
-            (!mirror.state.is_promoted()).then_some(first.progress.caught_up_ms)
+            let copied_ms = groups_copied(shard, mirror).share_offsets_ms;
+            (!mirror.state.is_promoted()).then_some(first.progress.caught_up_ms.min(copied_ms))
         });
         share.epoch() == 0
             && caught_up.min().unwrap_or(Some(shard.world.wall_ms()))

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use metadata::links::MirrorState;
 use protocol::{ErrorCode, PartitionIndex, TopicPartition};
 
 use super::epochs::EpochStart;
@@ -26,6 +27,18 @@ pub(super) fn awaits_copy(shard: &Shard, id: TopicPartition) -> bool {
     let image = shard.view.image();
     let age_ms = image.links().read_only(id.topic).map(|it| shard.world.wall_ms() - it.since_ms);
     image.links().is_promoting(id.topic) || age_ms.is_some_and(|it| it.abs() < FIRST_COPY_MS)
+}
+
+/// Whether a group without a state here may have a backlog on the source that was never copied:
+/// before a promotion, and after a forced one until the link is deleted.
+pub(super) fn may_lack_start(shard: &Shard, id: TopicPartition) -> bool {
+    let image = shard.view.image();
+    image.links().mirror(id.topic).is_some_and(|it| match it.state {
+        MirrorState::Promoted { is_forced } => {
+            is_forced && image.links().all().contains_key(&it.link)
+        }
+        MirrorState::Mirroring | MirrorState::Promoting => true,
+    })
 }
 
 /// The first offset at which a resync or promotion may have replaced the records that a state with
@@ -68,7 +81,7 @@ async fn store(
         {
             return Ok(stored.cmp(&start));
         }
-        // After an unclean election, the source reports the old offset until a member reads again.
+        // After an unclean election, Kafka reports the old offset until a member reads again.
         let rewound = position_max(shard, key.partition, &state.epoch_history)
             .map_or(stored, |it| it.min(stored));
         let is_copy = matches!(&state.epoch_history[..], [only] if only.start_offset == stored);

@@ -238,8 +238,7 @@ impl SharePartition {
             (tiered::log_start(shard, &self.partition.log), self.partition.high_watermark());
         match reset {
             OffsetReset::Earliest => Ok(log_start),
-            // The group may have a backlog on the source, whose start offset is yet to be copied.
-            _ if self.partition.mirror().is_some() => Ok(log_start),
+            _ if super::mirrored::may_lack_start(shard, self.partition.id) => Ok(log_start),
             OffsetReset::Latest => Ok(end),
             OffsetReset::ByDuration(back_ms) => {
                 let from_ms = shard.world.wall_ms().saturating_sub(*back_ms);

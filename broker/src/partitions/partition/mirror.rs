@@ -44,6 +44,16 @@ pub(crate) struct LinkStates {
     pub(crate) throttled_until: RefCell<BTreeMap<String, Nanos>>,
     /// On shard 0: held from reading a link's group offsets to committing them, by link and task.
     pub(crate) group_locks: RefCell<BTreeMap<(String, &'static str), Rc<Semaphore>>>,
+    /// By link.
+    pub(crate) groups_copied: RefCell<BTreeMap<String, GroupsCopied>>,
+}
+
+/// When the latest pass began that copied all of a link's groups that this broker coordinates, in
+/// Unix milliseconds; 0 before the first.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct GroupsCopied {
+    pub(crate) offsets_ms: i64,
+    pub(crate) share_offsets_ms: i64,
 }
 
 impl Default for LinkStates {
@@ -53,6 +63,7 @@ impl Default for LinkStates {
             obstacles: RefCell::default(),
             throttled_until: RefCell::default(),
             group_locks: RefCell::default(),
+            groups_copied: RefCell::default(),
         }
     }
 }

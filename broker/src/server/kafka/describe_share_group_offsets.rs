@@ -17,7 +17,7 @@ use protocol::kafka::describe_share_group_offsets::{
 use protocol::reader::Limits;
 use protocol::{BrokerId, ErrorCode, PartitionIndex, TopicId, TopicPartition};
 
-use super::{Request, RequestError, list_offsets};
+use super::{Request, RequestError, list_offsets, offset_for_leader_epoch};
 use crate::coordinators::groups;
 use crate::coordinators::shares::{self, InFlightStats, ShareSnapshot};
 use crate::partitions::response::EncodedResponse;
@@ -164,7 +164,8 @@ async fn progress(
     let leader_epoch = image.partition(id.topic, id.index).map_or(0, |it| it.leader_epoch.get());
     // An added partition has a lag before any member has initialized it.
     let initial = is_added.then(|| ShareSnapshot { start: 0, batches: Vec::new() });
-    let Some(state) = shares::read(shard, group, id).await?.or(initial) else {
+    let epoch_end = async |epoch| offset_for_leader_epoch::from_leader(shard, id, epoch).await;
+    let Some(state) = shares::read_verified(shard, group, id, epoch_end).await?.or(initial) else {
         // The group has never consumed this partition.
         return Ok(Progress { start: -1, lag: -1, leader_epoch });
     };

@@ -13,6 +13,7 @@ use protocol::kafka::add_partitions_to_txn::AddPartitionsToTxnRequest;
 use protocol::kafka::delete_share_group_state::DeleteShareGroupStateRequest;
 use protocol::kafka::describe_share_group_offsets::DescribeShareGroupOffsetsRequest;
 use protocol::kafka::list_offsets::ListOffsetsRequest;
+use protocol::kafka::offset_for_leader_epoch::OffsetForLeaderEpochRequest;
 use protocol::kafka::read_share_group_state::ReadShareGroupStateRequest;
 use protocol::kafka::share_group_describe::ShareGroupDescribeRequest;
 use protocol::kafka::write_share_group_state::WriteShareGroupStateRequest;
@@ -26,7 +27,8 @@ use super::{NativeError, Request};
 use crate::partitions::response::EncodedResponse;
 use crate::server::kafka::{
     RequestError, add_partitions_to_txn, describe_share_group_offsets, is_tunneled, list_offsets,
-    request_bytes_max, serve_tunneled, share_group_describe, share_group_state, write_txn_markers,
+    offset_for_leader_epoch, request_bytes_max, serve_tunneled, share_group_describe,
+    share_group_state, write_txn_markers,
 };
 use crate::shard::membership;
 use crate::shard::peers::FRESH_CALL_WINDOW;
@@ -43,7 +45,7 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<EncodedResponse, Nat
     let version = api.and_then(|api| api.version(call.version));
     let Some((api, version)) = api.zip(version) else { return Err(unknown(call)) };
     let (shard, body) = (request.shard, request.frame.payload());
-    if is_tunneled(api) {
+    if is_tunneled(api) && !(api == Api::OffsetForLeaderEpoch && request.connection.is_broker()) {
         if body.len() > request_bytes_max(api) {
             let message = "the request exceeds the size limit of its API";
             return Err(NativeError::rejected(ErrorCode::InvalidRequest, message));
@@ -85,6 +87,11 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<EncodedResponse, Nat
                 &list_offsets::respond(shard, &body, version.number, &BTreeSet::new()).await,
                 version,
             )?
+        }
+        Api::OffsetForLeaderEpoch => {
+            let body: OffsetForLeaderEpochRequest<'_> = decode(body, version)?;
+            let rejected = BTreeSet::new();
+            encode(&offset_for_leader_epoch::respond(shard, &body, &rejected).await, version)?
         }
         Api::ShareGroupDescribe => {
             let body: ShareGroupDescribeRequest<'_> = decode(body, version)?;

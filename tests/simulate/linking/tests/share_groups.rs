@@ -100,10 +100,31 @@ fn a_share_group_is_described_at_the_offset_to_which_a_resync_rewinds_it() {
 
 #[test]
 fn a_share_group_that_was_not_copied_yet_skips_nothing() {
+    for is_promoted in [false, true] {
+        play(&[], async move |old, new| {
+            new.set_paused(true).await;
+            old.reset_share_group("t", 5).await;
+            old.world.sleep(15 * SECOND).await;
+            if is_promoted {
+                new.promote(true).await;
+            }
+            assert_eq!(new.drain("queue").await, Vec::from_iter(0..10));
+        });
+    }
+}
+
+#[test]
+fn an_idle_share_group_gets_the_records_that_replace_those_of_an_unclean_election() {
     play(&[], async |old, new| {
+        old.drain("queue").await;
         new.set_paused(true).await;
-        old.reset_share_group("t", 5).await;
-        old.world.sleep(15 * SECOND).await;
-        assert_eq!(new.drain("queue").await, Vec::from_iter(0..10));
+        let write = async {
+            old.write(10..20).await;
+            assert_eq!(old.drain("queue").await, Vec::from_iter(10..20));
+        };
+        old.lose_in_election(write, 30..50).await;
+        new.set_paused(false).await;
+        new.promote(false).await;
+        assert_eq!(new.drain("queue").await, Vec::from_iter(30..50));
     });
 }
