@@ -2,6 +2,7 @@
 //! (`docs/decisions/0044-iceberg-tables.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use futures_util::{StreamExt, stream};
 pub use inspect::tables::TOPIC;
@@ -24,8 +25,13 @@ const CONCURRENT_LOOKUPS: usize = 16;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TableEntry {
-    /// The name of the topic, whose ACLs apply to the table.
+    /// The name of the topic.
     pub topic: String,
+    /// The names from which the topic was restored under another one, each with the Unix times in
+    /// milliseconds between which the table was written under that name.
+    pub former_topics: BTreeMap<String, Range<i64>>,
+    /// When the entry was created or got its name, in Unix milliseconds.
+    pub created_ms: i64,
     /// What may be done with the table.
     pub phase: Phase,
     /// The name of the current metadata file, without `.metadata.json`.
@@ -38,6 +44,9 @@ pub struct TableEntry {
     pub nonce: u64,
     /// When the epoch was raised, in Unix milliseconds.
     pub opened_ms: i64,
+    /// When the table was disabled or its topic deleted, in Unix milliseconds, if that was after its
+    /// latest commit.
+    pub disabled_ms: Option<i64>,
     /// The URL of the writer's catalog.
     pub catalog: String,
     /// The next offset of each partition.
@@ -98,14 +107,32 @@ pub type NamedTables = BTreeMap<String, (TopicId, TableEntry)>;
 
 /// Returns the tables that are not dropped, by name. Of several topics that had one name, the one
 /// whose table was opened last keeps it, and the others get their topic id as a suffix.
+///
+/// Some readers ignore case. Of the names that differ only in case, the first to have a table stays
+/// as it is, so that a new topic cannot take over the queries for another.
 pub fn by_name(entries: BTreeMap<TopicId, TableEntry>) -> NamedTables {
-    let mut entries = Vec::from_iter(entries);
+    let (mut entries, mut spellings) = (Vec::from_iter(entries), BTreeMap::new());
+    let claims = entries.iter().flat_map(|(_, it)| {
+        let former = it.former_topics.iter().map(|(name, written)| (written.start, name));
+        former.chain([(it.created_ms, &it.topic)])
+    });
+    for name in BTreeSet::from_iter(claims).into_iter().map(|it| table_name(it.1)) {
+        spellings.entry(name.to_ascii_lowercase()).or_insert(name);
+    }
     entries.sort_by_key(|(_, it)| std::cmp::Reverse(it.opened_ms));
     let (mut taken, mut named) = (BTreeSet::new(), BTreeMap::new());
+    let hex = |id: TopicId| format!("{:032x}", u128::from_be_bytes(id.get()));
+    let suffixes = BTreeSet::from_iter(entries.iter().map(|it| hex(it.0)));
     for (id, entry) in entries {
         let mut name = table_name(&entry.topic);
-        while !taken.insert(name.clone()) {
-            name = format!("{name}_{:032x}", u128::from_be_bytes(id.get()));
+        // Nor can a topic take the name that another table has because of its id.
+        if name.rsplit_once('_').is_some_and(|it| suffixes.contains(&it.1.to_ascii_lowercase())) {
+            name = format!("{name}_{}", hex(id));
+        }
+        while spellings.get(&name.to_ascii_lowercase()).is_some_and(|first| *first != name)
+            || !taken.insert(name.to_ascii_lowercase())
+        {
+            name = format!("{name}_{}", hex(id));
         }
         if entry.phase != Phase::Dropped && !entry.topic.is_empty() {
             named.insert(name, (id, entry));
@@ -150,6 +177,9 @@ async fn list(admin: &Admin, log: &TableLog) -> Result<(TablesReport, NamedTable
     let mut entries = if report.has_log { log.read().await? } else { BTreeMap::new() };
     for topic in report.topics.iter().filter(|it| !it.name.is_empty()) {
         let entry = entries.entry(TopicId::new(topic.id)).or_default();
+        if entry.topic != topic.name {
+            entry.created_ms = i64::MAX;
+        }
         (entry.topic, entry.opened_ms) = (topic.name.clone(), i64::MAX);
         if entry.phase == Phase::Dropped {
             entry.phase = Phase::Active;
@@ -273,4 +303,35 @@ async fn change(
         Some(entry)
     });
     changed.await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_differ_in_more_than_case_and_the_first_spelling_keeps_its_name() {
+        let imitation = format!("orders_{:032x}", 2);
+        let topics = [
+            ("Orders", 1, 5),
+            ("orders", 2, 7),
+            ("Orders", 3, 6),
+            ("a.b", 4, 4),
+            (&imitation, 5, 9),
+        ];
+        let entries = topics.map(|(topic, created_ms, opened_ms)| {
+            let entry =
+                TableEntry { topic: topic.to_owned(), created_ms, opened_ms, ..Default::default() };
+            (TopicId::new(u128::from(created_ms as u8).to_be_bytes()), entry)
+        });
+        let named = by_name(entries.into()).into_iter();
+        let expected = [
+            ("Orders".to_owned(), 3),
+            (format!("Orders_{:032x}", 1), 1),
+            ("a_b".to_owned(), 4),
+            (imitation.clone(), 2),
+            (format!("{imitation}_{:032x}", 5), 5),
+        ];
+        assert_eq!(Vec::from_iter(named.map(|(name, it)| (name, it.1.created_ms))), expected);
+    }
 }

@@ -15,7 +15,7 @@ use protocol::schema_id::SchemaId;
 use runtime::sim::{NodeId, ObjectFaults, Sim, SimObjects};
 use runtime::{ObjectStore, TaskClass, World};
 use service_iceberg::{
-    Error, FoundSchema, SchemaSource, StoredRow, WriterConfig, read_back, run_writer,
+    Error, FoundSchema, SchemaSource, StoredRow, Subject, WriterConfig, read_back, run_writer,
 };
 
 use crate::Totals;
@@ -44,7 +44,7 @@ impl SchemaSource for NoSchemas {
         })
     }
 
-    fn find(&self, _: &str, _: SchemaId, _: i64) -> Result<Option<FoundSchema>, Error> {
+    fn find(&self, _: &Subject, _: SchemaId, _: i64) -> Result<Option<FoundSchema>, Error> {
         Ok(None)
     }
 }

@@ -150,13 +150,17 @@ impl Permissions {
     /// Whether `operation` is allowed on `resource`, a topic or a name that starts with `/`. Use it
     /// to filter listings; it writes no audit entry.
     pub fn allows(&self, operation: Operation, resource: &str) -> bool {
-        let Some(acls) = &self.acls else { return true };
-        let caller = Subject { principal: &self.principal, host: &self.host };
-        match acls.decide(caller, operation, ResourceType::Topic, resource) {
-            AclDecision::Allowed(_) => true,
-            AclDecision::Denied(_) | AclDecision::NoMatch => false,
-            AclDecision::NoRule => self.allow_if_no_acl,
+        match self.decide(operation, resource) {
+            None | Some(AclDecision::Allowed(_)) => true,
+            Some(AclDecision::Denied(_) | AclDecision::NoMatch) => false,
+            Some(AclDecision::NoRule) => self.allow_if_no_acl,
         }
+    }
+
+    /// What the ACLs say about `operation` on `resource`; `None` if none apply to the caller.
+    pub fn decide(&self, operation: Operation, resource: &str) -> Option<AclDecision<'_>> {
+        let caller = Subject { principal: &self.principal, host: &self.host };
+        Some(self.acls.as_ref()?.decide(caller, operation, ResourceType::Topic, resource))
     }
 
     /// Requires `operation` on `resource`.

@@ -10,9 +10,9 @@ use axum::extract::{Extension, Request, State};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
-use client::Cluster;
-use client::acl::Operation;
+use client::acl::{AclDecision, Operation};
 use client::tables::{Phase, TableLog, by_name};
+use client::{Admin, ClientError, Cluster};
 use protocol::TopicId;
 use runtime::ObjectStore;
 use serde_json::json;
@@ -156,6 +156,37 @@ impl Catalog {
             .collect())
     }
 
+    /// The allow ACLs of a deleted topic's name may be meant for another topic by now, so its table
+    /// needs one of its own.
+    async fn authorize_read(
+        &self,
+        permissions: &Permissions,
+        table: &Listed,
+    ) -> Result<(), ApiError> {
+        let (name, permit) = (
+            table.topic.clone(),
+            self.lookups.acquire(permissions.limit_key().to_owned(), 1).await,
+        );
+        let found = self.context.bridge.run(async move |session| {
+            let _permit = permit;
+            Admin::new(&session.cluster().await?).describe_topic(&name).await.map(|it| it.id())
+        });
+        match found.await? {
+            Ok(id) if id == table.id => permissions.require(Operation::Read, &table.topic),
+            Ok(_) | Err(ClientError::NoSuchTopic(_)) => {
+                let own = format!("/iceberg/{}/{}", table.topic, table.id);
+                match [&table.topic, &own].map(|it| permissions.decide(Operation::Read, it)) {
+                    [Some(AclDecision::Denied(_)), _] => {
+                        Err(permissions.deny(Operation::Read, &table.topic))
+                    }
+                    [_, Some(AclDecision::Allowed(_))] => Ok(()),
+                    _ => Err(permissions.deny(Operation::Read, &own)),
+                }
+            }
+            Err(error) => Err(ApiError::unavailable(error)),
+        }
+    }
+
     /// Needs Read, because the metadata leads to the bounds of the columns.
     async fn load(
         &self,
@@ -173,7 +204,9 @@ impl Catalog {
         if only_exists {
             return Ok(String::new());
         }
-        permissions.require(Operation::Read, &table.topic)?;
+        if !permissions.is_unrestricted() {
+            self.authorize_read(permissions, &table).await?;
+        }
         let (store, permit) =
             (self.store.clone(), self.lookups.acquire(permissions.limit_key().to_owned(), 1).await);
         let read = self.context.bridge.run(async move |session| {

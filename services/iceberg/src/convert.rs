@@ -5,9 +5,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use client::RecordView;
+use client::tables::TableEntry;
 use futures_util::future::LocalBoxFuture;
 use protocol::schema_id::{RecordPart, SchemaId};
-use service_registry::{FoundSchema, SchemaReader};
+use service_registry::{FoundSchema, SchemaReader, Subject};
 use service_schemas::Schema;
 use service_schemas::typed::{Datum, Field, MAX_LEAVES, RecordReader};
 
@@ -27,7 +28,7 @@ pub trait SchemaSource {
     /// See [`SchemaReader::sync`].
     fn sync(&self) -> LocalBoxFuture<'_, Result<i64>>;
     /// See [`SchemaReader::find`].
-    fn find(&self, subject: &str, id: SchemaId, synced: i64) -> Result<Option<FoundSchema>>;
+    fn find(&self, subject: &Subject, id: SchemaId, synced: i64) -> Result<Option<FoundSchema>>;
 }
 
 impl SchemaSource for SchemaReader {
@@ -35,7 +36,7 @@ impl SchemaSource for SchemaReader {
         Box::pin(async { self.sync().await.map_err(|it| Error::Schemas(it.message)) })
     }
 
-    fn find(&self, subject: &str, id: SchemaId, synced: i64) -> Result<Option<FoundSchema>> {
+    fn find(&self, subject: &Subject, id: SchemaId, synced: i64) -> Result<Option<FoundSchema>> {
         self.find(subject, id, synced).map_err(|it| Error::Schemas(it.message))
     }
 }
@@ -63,7 +64,9 @@ pub(crate) struct Prepared<'a> {
 }
 
 pub(crate) struct Converter {
-    subject: String,
+    /// That of the topic's name, and then those of its former names, which other topics may have
+    /// taken since.
+    subjects: Vec<Subject>,
     known: BTreeMap<SchemaId, KnownSchema>,
     cached_bytes: usize,
     /// The memory for one row. Parsed schemas may take four times as much, by a high estimate.
@@ -77,9 +80,12 @@ fn reason(error: impl std::fmt::Display) -> Rc<str> {
 }
 
 impl Converter {
-    pub(crate) fn new(topic: &str, bytes_max: usize) -> Self {
+    pub(crate) fn new(entry: &TableEntry, bytes_max: usize) -> Self {
+        let names = entry.former_topics.iter().map(|(name, written)| (name, written.end));
+        let names = [(&entry.topic, i64::MAX)].into_iter().chain(names);
+        let subject = |(topic, until_ms)| Subject { name: format!("{topic}-value"), until_ms };
         Self {
-            subject: format!("{topic}-value"),
+            subjects: names.map(subject).collect(),
             known: BTreeMap::new(),
             cached_bytes: 0,
             bytes_max,
@@ -106,7 +112,8 @@ impl Converter {
         id: SchemaId,
         synced: i64,
     ) -> Result<()> {
-        if let Some((number, schema)) = source.find(&self.subject, id, synced)? {
+        let found = self.subjects.iter().find_map(|it| source.find(it, id, synced).transpose());
+        if let Some((number, schema)) = found.transpose()? {
             self.cached_bytes += schema.as_ref().map_or_else(String::len, Schema::prepare);
             self.known.insert(
                 id,
@@ -135,7 +142,10 @@ impl Converter {
             let schema_id = if let SchemaId::Number(number) = id { Some(number) } else { None };
             return Prepared {
                 schema_id,
-                body: Err(reason(format_args!("the subject {} has no {id}", self.subject))),
+                body: Err(reason(format_args!(
+                    "the subject {} has no {id}",
+                    self.subjects[0].name
+                ))),
             };
         };
         let body = known.schema.as_ref().map_err(Rc::clone).and_then(|schema| {

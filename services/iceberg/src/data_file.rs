@@ -137,10 +137,10 @@ impl FileWriter {
             .set_offset_index_disabled(true);
         let root = Arc::new(Type::group_type_builder("table").with_fields(fields).build()?);
         // Bounds omit NaN, so readers that trust them would skip such rows. In lists, none uses
-        // them.
+        // them, but only with statistics does the footer have the decoded size of byte arrays.
         for leaf in SchemaDescriptor::new(Arc::clone(&root)).columns() {
             if matches!(leaf.physical_type(), Physical::FLOAT | Physical::DOUBLE)
-                || leaf.max_rep_level() > 0
+                || leaf.max_rep_level() > 0 && leaf.physical_type() != Physical::BYTE_ARRAY
             {
                 properties = properties
                     .set_column_statistics_enabled(leaf.path().clone(), EnabledStatistics::None);
@@ -495,4 +495,24 @@ pub(crate) fn merge(columns: &[Column], inputs: &[StoredFile]) -> Result<Encoded
         }
     }
     output.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use service_schemas::typed::Field;
+
+    use super::*;
+    use crate::schema::{KAFKA_COLUMNS, TableSchema};
+
+    #[test]
+    fn strings_in_lists_count_towards_the_weight_however_well_they_compress() {
+        let (mut schema, text) = (TableSchema::new(), vec![b'x'; 10_000]);
+        let element = Field::new("element", ValueType::String, Vec::new());
+        let binding = schema.bind(&[Field::new("list", ValueType::List, vec![element])]).unwrap();
+        let columns = &schema.columns[KAFKA_COLUMNS..];
+        let mut file = FileWriter::new(columns).unwrap();
+        let row = [Datum::Nested(vec![text[..].into(); 800])];
+        file.append((&binding, &row), (&Binding::default(), &[]), 8_000_000).unwrap();
+        assert!(file.finish().unwrap().weight >= 1_000_000);
+    }
 }

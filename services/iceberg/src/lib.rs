@@ -30,5 +30,5 @@ pub use convert::SchemaSource;
 pub use error::Error;
 pub use metrics::WriterMetrics;
 pub use scheduler::{WriterConfig, run_writer};
-pub use service_registry::FoundSchema;
+pub use service_registry::{FoundSchema, Subject};
 pub use table::read_back::{StoredRow, read_back};

@@ -17,7 +17,9 @@ use runtime::{Nanos, ObjectStore, World};
 use crate::convert::SchemaSource;
 use crate::error::{Error, Result};
 use crate::metrics::WriterMetrics;
-use crate::table::{Sweeper, Table, delete_dropped, recover};
+use crate::table::{
+    Sweeper, Table, UNOBSERVED_MS_MAX, delete_dropped, named, note_disabled, recover,
+};
 
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
 /// No turn starts if the brokers have not confirmed for this long that the store may be changed.
@@ -79,6 +81,8 @@ pub(crate) struct Writer {
 struct Job {
     /// `None` if the table is disabled, or its topic is deleted.
     topic: Option<TableTopic>,
+    /// Whether it was taken from this instance during a turn, and must not get another.
+    is_revoked: bool,
     due: Nanos,
     /// `None` while a worker has it.
     state: Option<Box<JobState>>,
@@ -102,6 +106,8 @@ struct Scheduler {
     jobs: RefCell<BTreeMap<TopicId, Job>>,
     changed: Notify,
     may_write_until: Cell<Nanos>,
+    /// When the settings of the topics were last read with a usable store, in Unix milliseconds.
+    observed_ms: Cell<i64>,
     /// One worker at a time sweeps.
     sweeping: Semaphore,
     /// When the service was last denied a write to `_iceberg`, and the error.
@@ -145,6 +151,7 @@ pub async fn run_writer(
         jobs: RefCell::default(),
         changed: Notify::new(),
         may_write_until: Cell::default(),
+        observed_ms: Cell::default(),
         sweeping: Semaphore::new(1),
         denied: RefCell::default(),
     };
@@ -204,6 +211,12 @@ impl Scheduler {
             )),
             problem => problem.map(|it| it.to_string()),
         };
+        if problem.is_none()
+            && world.wall_ms() - self.observed_ms.replace(world.wall_ms()) > UNOBSERVED_MS_MAX
+        {
+            // Opening a table again accounts for the settings that its topic may have had.
+            self.assign(BTreeMap::new());
+        }
         self.may_write_until.set(if problem.is_none() {
             began + PERMISSION_VALIDITY
         } else {
@@ -263,8 +276,8 @@ impl Scheduler {
     fn assign(&self, wanted: BTreeMap<TopicId, Option<TableTopic>>) {
         let (mut jobs, world) = (self.jobs.borrow_mut(), &self.writer.world);
         jobs.retain(|id, job| {
-            job.topic.take_if(|_| !wanted.contains_key(id));
-            wanted.contains_key(id) || job.state.is_none()
+            job.is_revoked = !wanted.contains_key(id);
+            !job.is_revoked || job.state.is_none()
         });
         for (id, topic) in wanted {
             let job = jobs.entry(id).or_insert_with(|| Job {
@@ -316,7 +329,7 @@ impl Scheduler {
                     .jobs
                     .borrow_mut()
                     .iter_mut()
-                    .filter(|it| it.1.state.is_some())
+                    .filter(|it| it.1.state.is_some() && !it.1.is_revoked)
                     .min_by_key(|it| it.1.due)
             {
                 wait = job.due.since(now);
@@ -374,6 +387,13 @@ impl Scheduler {
                 }
                 Some(entry) if entry.phase == Phase::Dropping && writer.may_delete.get() => {
                     delete_dropped(writer, id, &entry).await?;
+                }
+                Some(entry)
+                    if topic.is_none()
+                        && entry.phase != Phase::Dropping
+                        && entry.disabled_ms.is_none() =>
+                {
+                    note_disabled(writer, id, &entry).await?;
                 }
                 Some(entry) if entry.phase != Phase::Dropping => return Ok(UNTIL_CHANGED),
                 _ => return Ok(DISCOVERY_INTERVAL),
@@ -437,11 +457,8 @@ impl Scheduler {
         tracing::warn!(topic = name, error, "an Iceberg table is failing; retrying");
         let with_error = |known: Option<&TableEntry>| {
             let new = || {
-                Some(TableEntry {
-                    topic: name?.clone(),
-                    opened_ms: self.writer.world.wall_ms(),
-                    ..TableEntry::default()
-                })
+                let now_ms = self.writer.world.wall_ms();
+                Some(TableEntry { opened_ms: now_ms, ..named(None, name?, now_ms) })
             };
             let entry =
                 known.cloned().or_else(new).filter(|it| !matches!(it.phase, Phase::Stopped(_)))?;

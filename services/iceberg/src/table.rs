@@ -8,6 +8,7 @@ mod upsert;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 use client::tables::{Phase, TableEntry};
 use client::{Admin, ClientError, LogPosition, OffsetQuery, TopicView};
@@ -31,6 +32,10 @@ use crate::scheduler::Writer;
 /// [`MANIFEST_FILES_MAX`].
 const LARGE_FILES_MAX: usize = 32;
 const MANIFEST_FILES_MAX: u64 = 4096;
+const FORMER_TOPICS_MAX: usize = 8;
+/// No operator lowers `delete.retention.ms`, has a log compacted twice and restores the setting in
+/// less time than this, which allows for a failover of the service.
+pub(crate) const UNOBSERVED_MS_MAX: i64 = 120_000;
 
 /// The files of the current snapshot.
 #[derive(Default)]
@@ -108,10 +113,7 @@ impl Table {
             (describe(admin, topic).await?, Objects::new(world, &writer.config.store, id));
         let (hint, nonce) = (objects.hint().await?, world.random());
         let claim = writer.log.update(id, |known| {
-            let mut entry = claimed(
-                TableEntry { topic: topic.name.clone(), ..known.cloned().unwrap_or_default() },
-                hint,
-            )?;
+            let mut entry = claimed(named(known, &topic.name, world.wall_ms()), hint)?;
             entry.catalog.clone_from(&writer.config.catalog_url);
             Some(TableEntry { nonce, opened_ms: world.wall_ms(), ..entry })
         });
@@ -173,6 +175,17 @@ impl Table {
             hint,
             regressed_at: None,
         };
+        // `delete.retention.ms` may have had any value while no writer checked it.
+        let interval = topic.commit_interval_ms.map(Duration::from_millis);
+        let due_ms = table.metadata.totals().committed_ms.saturating_add_unsigned(
+            interval.unwrap_or(writer.config.commit_interval).as_millis() as u64,
+        );
+        if current.is_some()
+            && (table.entry.disabled_ms.is_some()
+                || world.wall_ms().saturating_sub(due_ms) > UNOBSERVED_MS_MAX)
+        {
+            table.metadata.properties.offsets.tombstone_retention_ms = Some(0);
+        }
         if let Phase::Resuming(ends) = &table.entry.phase {
             let offsets = &mut table.metadata.properties.offsets;
             for (&index, &(mut end)) in ends.range(0..offsets.partitions.len() as i32) {
@@ -192,6 +205,7 @@ impl Table {
         // This also repairs the figures of an entry that was behind its hint.
         if current.is_none()
             || table.entry.phase != Phase::Active
+            || table.entry.disabled_ms.is_some()
             || table.entry.totals != table.metadata.totals()
         {
             table.commit(Changes::default()).await?;
@@ -322,6 +336,7 @@ impl Table {
         let next = TableEntry {
             metadata: Some(name.to_string()),
             phase: Phase::Active,
+            disabled_ms: None,
             offsets,
             totals: self.metadata.totals(),
             ..self.entry.clone()
@@ -366,6 +381,20 @@ fn rolled_forward(entry: &TableEntry, hint: Option<FileName>) -> Option<TableEnt
     })
 }
 
+/// The entry of a table whose topic now has this name.
+pub(crate) fn named(known: Option<&TableEntry>, name: &str, now_ms: i64) -> TableEntry {
+    let mut entry = known.cloned().unwrap_or_default();
+    let former = std::mem::replace(&mut entry.topic, name.to_owned());
+    if former != name {
+        let written = entry.created_ms..entry.disabled_ms.unwrap_or(now_ms);
+        if !former.is_empty() && entry.former_topics.len() < FORMER_TOPICS_MAX {
+            entry.former_topics.insert(former, written);
+        }
+        entry.created_ms = entry.former_topics.remove(name).map_or(now_ms, |it| it.start);
+    }
+    entry
+}
+
 /// The entry with which a new writer begins; `None` if the table must not be written.
 fn claimed(entry: TableEntry, hint: Option<FileName>) -> Option<TableEntry> {
     let mut entry = rolled_forward(&entry, hint).unwrap_or(entry);
@@ -376,6 +405,13 @@ fn claimed(entry: TableEntry, hint: Option<FileName>) -> Option<TableEntry> {
     }
     entry.epoch = entry.epoch.checked_add(1).filter(|it| u32::try_from(*it).is_ok())?;
     Some(entry)
+}
+
+/// Stores that nothing checks the settings of a table's topic from now on.
+pub(crate) async fn note_disabled(writer: &Writer, id: TopicId, entry: &TableEntry) -> Result<()> {
+    let next = TableEntry { disabled_ms: Some(writer.world.wall_ms()), ..entry.clone() };
+    writer.log.update(id, |it| (it == Some(entry)).then(|| next.clone())).await?;
+    Ok(())
 }
 
 /// Compares the entry of a table that no writer opens with its hint.

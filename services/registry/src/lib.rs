@@ -39,7 +39,7 @@ use tokio::time::{Instant, timeout_at};
 pub use crate::api::validate_body_size;
 use crate::changes::Change;
 use crate::error::{Result, error};
-pub use crate::reader::{FoundSchema, SchemaReader};
+pub use crate::reader::{FoundSchema, SchemaReader, Subject};
 use crate::record::Record;
 use crate::store::Store;
 pub use crate::writer::MAX_RECORD_BYTES;

@@ -14,6 +14,14 @@ use crate::store::{Store, TOPIC};
 /// The id of a schema, and the schema or the reason why it cannot be parsed.
 pub type FoundSchema = (i32, std::result::Result<Schema, String>);
 
+/// The versions of a subject among which [`SchemaReader::find`] searches.
+pub struct Subject {
+    /// The name of the subject.
+    pub name: String,
+    /// Versions that were written after this Unix time in milliseconds do not count.
+    pub until_ms: i64,
+}
+
 /// A copy of `_schemas`, which is loaded at the first use. Any thread may use it.
 pub struct SchemaReader(Arc<Store>);
 
@@ -36,18 +44,24 @@ impl SchemaReader {
     ///
     /// # Errors
     /// The copy is being loaded again, so that the result could be wrong.
-    pub fn find(&self, subject: &str, id: SchemaId, synced: i64) -> Result<Option<FoundSchema>> {
+    pub fn find(
+        &self,
+        subject: &Subject,
+        id: SchemaId,
+        synced: i64,
+    ) -> Result<Option<FoundSchema>> {
         let was_loaded = self.0.includes(synced);
         let stored = {
             let state = self.0.state();
             match id {
-                SchemaId::Number(id) => state.latest_with_id(subject, id).cloned(),
+                SchemaId::Number(id) => state.latest_with_id(&subject.name, id).cloned(),
                 SchemaId::Guid(guid) => state
                     .with_guid(Uuid::from_bytes(guid))
-                    .find(|it| *it.subject == *subject)
+                    .find(|it| *it.subject == *subject.name)
                     .cloned(),
             }
         };
+        let stored = stored.filter(|it| it.timestamp_ms <= subject.until_ms);
         let found = stored.map(|it| (it.id, parse_stored(&self.0, &it).map_err(|it| it.message)));
         if was_loaded && self.0.includes(synced) {
             Ok(found)

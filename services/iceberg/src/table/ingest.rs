@@ -84,7 +84,7 @@ impl Table {
         let before = positions.clone();
         let mut ingest = Ingest {
             deadline: self.writer.world.now() + READ_TIME_MAX,
-            converter: Converter::new(&topic.name, self.writer.config.record_bytes_max() as usize),
+            converter: Converter::new(&self.entry, self.writer.config.record_bytes_max() as usize),
             table: self,
             admin,
             topic,
@@ -294,10 +294,19 @@ impl Ingest<'_> {
     }
 
     fn skip_to(&mut self, partition: i32, next: i64) {
-        let first = self.position(partition).offset;
+        let LogPosition { offset: first, epoch } = self.position(partition);
         self.offsets().seek(partition, LogPosition::at(next));
+        // The records that would show a truncation are gone.
+        let has_new_leader =
+            self.view.partition(partition).is_some_and(|it| it.leader_epoch > epoch);
+        let earlier = match first > 0 && has_new_leader {
+            true => {
+                "; if a leader was elected uncleanly since, so were those that replaced lost records"
+            }
+            false => "",
+        };
         self.add_gap(format!(
-            "offsets {first} to {} of partition {partition} were removed before they were read",
+            "offsets {first} to {} of partition {partition} were removed before they were read{earlier}",
             next - 1
         ));
     }
@@ -320,8 +329,17 @@ impl Ingest<'_> {
         self.offsets().tombstone_retention_ms = lowest;
         let is_late = lowest.is_some_and(|it| behind_ms > it);
         if self.topic.upsert && self.has_holes && is_late && !self.table.files.recent.is_empty() {
-            let gap = "the table was behind for longer than delete.retention.ms, so it may have keys whose tombstones compaction has removed";
-            self.add_gap(gap.to_owned());
+            let cause = match lowest {
+                Some(0) => {
+                    "the topic was compacted while the table was not being written; if delete.retention.ms was shorter than that time"
+                }
+                _ => {
+                    "the table was behind for longer than delete.retention.ms; if keys were deleted in that time"
+                }
+            };
+            self.add_gap(format!(
+                "{cause}, the table may keep keys whose tombstones it has missed"
+            ));
         }
     }
 

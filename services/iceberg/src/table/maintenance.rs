@@ -309,12 +309,15 @@ pub(crate) async fn delete_dropped(
     if files.len() == LISTED_MAX {
         return Ok(());
     }
-    let TableEntry { topic, epoch, opened_ms, .. } = entry.clone();
+    let TableEntry { topic, former_topics, created_ms, epoch, opened_ms, .. } = entry.clone();
     tracing::info!(topic, files = files.len(), "deleted the files of a dropped Iceberg table");
     let dropped = TableEntry {
         topic,
+        former_topics,
+        created_ms,
         epoch,
         opened_ms,
+        disabled_ms: Some(entry.disabled_ms.unwrap_or_else(|| writer.world.wall_ms())),
         dropped_epoch: epoch,
         phase: Phase::Dropped,
         ..TableEntry::default()
