@@ -17,6 +17,8 @@ pub(crate) struct Leaf {
     /// [`append`] fills it only if the leaf `is_repeated`: if it is in a list or map.
     pub(crate) repetitions: Vec<i16>,
     is_repeated: bool,
+    /// The definition level of an entry with a value. Only [`lay_out`] sets it.
+    defined: i16,
     /// For each value that is not null: an integer, the bits of a double, or its end in `bytes`.
     pub(crate) words: Vec<i64>,
     pub(crate) bytes: Vec<u8>,
@@ -29,7 +31,7 @@ pub(crate) struct Layout {
     definition: i16,
     /// The repetition level of all items of a list or map but the first.
     repetition: i16,
-    leaves: Range<usize>,
+    pub(crate) leaves: Range<usize>,
     children: Vec<Layout>,
 }
 
@@ -39,79 +41,58 @@ pub(crate) fn lay_out(columns: &[Column]) -> (Vec<Layout>, Vec<Leaf>) {
     (columns.iter().map(|it| Layout::new(it, 0, 0, &mut leaves)).collect(), leaves)
 }
 
-/// Pairs sibling columns with their values.
-fn bound<'a>(
-    layouts: &'a [Layout],
-    binding: &'a Binding,
-    values: &'a [Datum<'a>],
-) -> impl Iterator<Item = (&'a Layout, &'a Binding, &'a Datum<'a>)> {
-    layouts.iter().enumerate().map(move |(at, layout)| match binding.0.get(at) {
-        Some(Some((field, inner))) => (layout, inner, &values[*field]),
-        _ => (layout, binding, &Datum::Null),
-    })
-}
-
-/// The memory that [`append`] would add; possibly less if that is above `limit`.
-pub(crate) fn size(
-    layouts: &[Layout],
-    binding: &Binding,
-    values: &[Datum<'_>],
-    limit: usize,
-) -> usize {
-    let mut total = 0;
-    for (layout, binding, value) in bound(layouts, binding, values) {
-        match value {
-            Datum::Nested(items) if !items.is_empty() => {
-                for item in layout.items(items) {
-                    let Some(left) = limit.checked_sub(total) else { return total };
-                    total += size(&layout.children, binding, item, left);
-                }
-            }
-            Datum::Bytes(bytes) => total += ENTRY_BYTES + bytes.len(),
-            Datum::Decimal(_) => total += ENTRY_BYTES + size_of::<i128>(),
-            _ => total += ENTRY_BYTES * layout.leaves.len(),
-        }
-    }
-    total
-}
-
 /// Adds one value to each of some sibling columns. `repetition` is 0 for a new row.
+///
+/// Returns what remains of `bytes_left`, or `None` if the values need more memory. The row is then
+/// incomplete; see [`Leaf::truncate`].
 pub(crate) fn append(
     layouts: &[Layout],
-    binding: &Binding,
-    values: &[Datum<'_>],
+    (binding, values): (&Binding, &[Datum<'_>]),
     repetition: i16,
     leaves: &mut [Leaf],
-) {
-    for (layout, binding, value) in bound(layouts, binding, values) {
-        let first = &mut leaves[layout.leaves.start];
+    mut bytes_left: usize,
+) -> Option<usize> {
+    let mut sources = binding.0.iter();
+    for layout in layouts {
+        let (binding, value) = match sources.next() {
+            Some(Some((field, inner))) => (inner, &values[*field]),
+            _ => (binding, &Datum::Null),
+        };
+        let leaf = &mut leaves[layout.leaves.start];
         match value {
+            Datum::Boolean(it) => leaf.words.push((*it).into()),
+            Datum::Integer(it) => leaf.words.push(*it),
+            Datum::Real(it) => leaf.words.push(it.to_bits().cast_signed()),
+            Datum::Decimal(it) => {
+                bytes_left = bytes_left.checked_sub(size_of::<i128>())?;
+                leaf.push_bytes(&it.to_be_bytes());
+            }
+            Datum::Bytes(it) => {
+                bytes_left = bytes_left.checked_sub(it.len())?;
+                leaf.push_bytes(it);
+            }
             Datum::Nested(items) if !items.is_empty() => {
-                for (at, item) in layout.items(items).enumerate() {
-                    append(
-                        &layout.children,
-                        binding,
-                        item,
-                        if at == 0 { repetition } else { layout.repetition },
-                        leaves,
-                    );
+                let mut level = repetition;
+                for item in layout.items(items) {
+                    bytes_left =
+                        append(&layout.children, (binding, item), level, leaves, bytes_left)?;
+                    level = layout.repetition;
                 }
                 continue;
             }
-            Datum::Null | Datum::Nested(_) => {}
-            Datum::Boolean(it) => first.words.push((*it).into()),
-            Datum::Integer(it) => first.words.push(*it),
-            Datum::Real(it) => first.words.push(it.to_bits().cast_signed()),
-            Datum::Decimal(it) => first.push_bytes(&it.to_be_bytes()),
-            Datum::Bytes(it) => first.push_bytes(it),
-        }
-        for leaf in &mut leaves[layout.leaves.clone()] {
-            leaf.definitions.push(layout.definition - i16::from(matches!(value, Datum::Null)));
-            if leaf.is_repeated {
-                leaf.repetitions.push(repetition);
+            Datum::Null | Datum::Nested(_) => {
+                let definition = layout.definition - i16::from(matches!(value, Datum::Null));
+                for leaf in &mut leaves[layout.leaves.clone()] {
+                    leaf.push_levels(definition, repetition);
+                }
+                bytes_left = bytes_left.checked_sub(ENTRY_BYTES * layout.leaves.len())?;
+                continue;
             }
         }
+        leaf.push_levels(layout.definition, repetition);
+        bytes_left = bytes_left.checked_sub(ENTRY_BYTES)?;
     }
+    Some(bytes_left)
 }
 
 impl Layout {
@@ -120,12 +101,11 @@ impl Layout {
         let (definition, repetition) =
             (definition + i16::from(!column.required), repetition + repeats);
         let first = leaves.len();
-        leaves.extend(
-            column
-                .children
-                .is_empty()
-                .then(|| Leaf { is_repeated: repetition > 0, ..Leaf::default() }),
-        );
+        leaves.extend(column.children.is_empty().then(|| Leaf {
+            is_repeated: repetition > 0,
+            defined: definition,
+            ..Leaf::default()
+        }));
         let children = column
             .children
             .iter()
@@ -158,6 +138,30 @@ impl Leaf {
         clear(&mut self.bytes);
     }
 
+    /// Removes all entries after the first `rows` rows.
+    pub(crate) fn truncate(&mut self, rows: usize) {
+        let mut starts = self.repetitions.iter().enumerate().filter(|it| *it.1 == 0);
+        let entries = match self.is_repeated {
+            true => starts.nth(rows).map_or(self.definitions.len(), |it| it.0),
+            false => rows,
+        };
+        self.repetitions.truncate(entries);
+        let values = self.definitions.drain(entries..).filter(|it| *it == self.defined).count();
+        self.words.truncate(self.words.len() - values);
+        if !self.bytes.is_empty() {
+            self.bytes.truncate(self.words.last().map_or(0, |end| *end as usize));
+        }
+    }
+
+    #[inline(always)]
+    fn push_levels(&mut self, definition: i16, repetition: i16) {
+        self.definitions.push(definition);
+        if self.is_repeated {
+            self.repetitions.push(repetition);
+        }
+    }
+
+    #[inline(always)]
     pub(crate) fn push_bytes(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
         self.words.push(self.bytes.len() as i64);

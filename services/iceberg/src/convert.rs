@@ -12,7 +12,6 @@ use service_registry::{FoundSchema, SchemaReader, Subject};
 use service_schemas::Schema;
 use service_schemas::typed::{Datum, Field, MAX_LEAVES, RecordReader};
 
-use crate::columns;
 use crate::data_file::FileWriter;
 use crate::error::{Error, Result};
 use crate::schema::{Binding, KAFKA_COLUMNS, TableSchema};
@@ -172,9 +171,7 @@ impl Converter {
         prepared: &Prepared<'_>,
         file: &mut FileWriter,
     ) -> Result<bool> {
-        let (kafka_layouts, layouts) = file.layouts.split_at(KAFKA_COLUMNS);
-        let (unbound, limit) = (Binding::default(), ROW_BYTES_MAX.min(self.bytes_max));
-        let nulls = || (&unbound, Vec::new(), columns::size(layouts, &unbound, &[], usize::MAX));
+        let limit = ROW_BYTES_MAX.min(self.bytes_max);
         let mut all_headers = record.headers.iter();
         let headers = Vec::from_iter(all_headers.by_ref().take(HEADERS_MAX).map(|it| {
             let ascii = || {
@@ -185,21 +182,23 @@ impl Converter {
             let key = if str::from_utf8(it.key).is_ok() { it.key.into() } else { ascii() };
             Datum::Nested(vec![key, optional(it.value)])
         }));
-        let typed = match &prepared.body {
+        let has_values = match &prepared.body {
             _ if all_headers.next().is_some() => {
                 Err(reason(format_args!("only the first {HEADERS_MAX} headers are kept")))
             }
             Err(error) => Err(Rc::clone(error)),
-            Ok(None) => Ok(nulls()),
+            Ok(None) => Ok(false),
             Ok(Some((bound, body))) => bound.reader.read(body).map_err(reason).and_then(|values| {
-                match columns::size(layouts, &bound.binding, &values, limit) {
-                    bytes if bytes <= limit => Ok((&bound.binding, values, bytes)),
-                    _ => Err(reason(format_args!("the columns would exceed {limit} bytes"))),
+                match file.set(KAFKA_COLUMNS.., (&bound.binding, &values), limit) {
+                    true => Ok(true),
+                    false => Err(reason(format_args!("the columns would exceed {limit} bytes"))),
                 }
             }),
         };
-        let error = typed.as_ref().err().cloned();
-        let (binding, values, bytes) = typed.unwrap_or_else(|_| nulls());
+        if has_values != Ok(true) {
+            file.set(KAFKA_COLUMNS.., (&Binding::default(), &[]), usize::MAX);
+        }
+        let error = has_values.err();
         let kafka: [_; KAFKA_COLUMNS] = [
             Datum::Integer(record.partition.into()),
             Datum::Integer(record.offset),
@@ -214,8 +213,8 @@ impl Converter {
             optional(record.value.filter(|_| error.is_some())),
             optional(error.as_deref().map(str::as_bytes)),
         ];
-        let bytes = bytes + columns::size(kafka_layouts, &self.kafka_binding, &kafka, usize::MAX);
-        file.append((&self.kafka_binding, &kafka), (binding, &values), bytes)?;
+        file.set(..KAFKA_COLUMNS, (&self.kafka_binding, &kafka), usize::MAX);
+        file.end_row()?;
         Ok(error.is_some())
     }
 }

@@ -1,10 +1,13 @@
 //! Writes, reads and merges Parquet files in memory ("Appendix A" of the specification). Pure.
 
 use std::collections::BTreeMap;
+use std::slice::SliceIndex;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use parquet::basic::{Compression, LogicalType, Repetition, TimeUnit, Type as Physical, ZstdLevel};
+use parquet::basic::{
+    Compression, Encoding, LogicalType, PageType, Repetition, TimeUnit, Type as Physical, ZstdLevel,
+};
 use parquet::column::reader::{ColumnReader, ColumnReaderImpl};
 use parquet::column::writer::{ColumnWriter, ColumnWriterImpl};
 use parquet::data_type::{ByteArray, DataType};
@@ -14,7 +17,7 @@ use parquet::file::properties::{EnabledStatistics, WriterProperties};
 use parquet::file::reader::{FileReader, SerializedFileReader};
 use parquet::file::statistics::Statistics;
 use parquet::file::writer::SerializedFileWriter;
-use parquet::schema::types::{SchemaDescriptor, Type, TypePtr};
+use parquet::schema::types::{ColumnPath, SchemaDescriptor, Type, TypePtr};
 use service_schemas::typed::{DECIMAL_DIGITS, Datum, ValueType};
 
 use crate::columns::{self, ENTRY_BYTES, Layout, Leaf};
@@ -112,11 +115,15 @@ pub(crate) struct EncodedFile {
     pub(crate) weight: u64,
     pub(crate) rows: u64,
     pub(crate) stats: Vec<ColumnStats>,
+    /// The leaves that had too many distinct values for a dictionary in every full row group.
+    pub(crate) plain: Vec<ColumnPath>,
 }
 
 pub(crate) struct FileWriter {
-    pub(crate) layouts: Vec<Layout>,
+    layouts: Vec<Layout>,
     pub(crate) rows: u32,
+    /// The rows in `leaves`.
+    buffered_rows: usize,
     leaves: Vec<Leaf>,
     buffered_bytes: usize,
     decoded_bytes: usize,
@@ -126,7 +133,8 @@ pub(crate) struct FileWriter {
 }
 
 impl FileWriter {
-    pub(crate) fn new(columns: &[Column]) -> Result<Self> {
+    /// The leaves in `plain` get no dictionary.
+    pub(crate) fn new(columns: &[Column], plain: &[ColumnPath]) -> Result<Self> {
         let fields = columns.iter().map(parquet_type).collect::<Result<_>>()?;
         let mut properties = WriterProperties::builder()
             .set_compression(Compression::ZSTD(ZstdLevel::default()))
@@ -135,6 +143,9 @@ impl FileWriter {
             .set_statistics_enabled(EnabledStatistics::Chunk)
             .set_statistics_truncate_length(Some(BOUND_BYTES_MAX))
             .set_offset_index_disabled(true);
+        for path in plain {
+            properties = properties.set_column_dictionary_enabled(path.clone(), false);
+        }
         let root = Arc::new(Type::group_type_builder("table").with_fields(fields).build()?);
         // Bounds omit NaN, so readers that trust them would skip such rows. In lists, none uses
         // them, but only with statistics does the footer have the decoded size of byte arrays.
@@ -151,6 +162,7 @@ impl FileWriter {
         Ok(Self {
             layouts,
             rows: 0,
+            buffered_rows: 0,
             leaves,
             buffered_bytes: 0,
             decoded_bytes: 0,
@@ -160,18 +172,29 @@ impl FileWriter {
         })
     }
 
-    /// Adds a row, whose first columns are the values of `head` in order. `bytes` is its size.
-    pub(crate) fn append(
+    /// Sets a range of the next row's columns. Returns false and sets none of them if that would
+    /// take more than `bytes_max` of memory.
+    pub(crate) fn set(
         &mut self,
-        head: (&Binding, &[Datum<'_>]),
-        rest: (&Binding, &[Datum<'_>]),
-        bytes: usize,
-    ) -> Result<()> {
-        let layouts = self.layouts.split_at(head.1.len());
-        columns::append(layouts.0, head.0, head.1, 0, &mut self.leaves);
-        columns::append(layouts.1, rest.0, rest.1, 0, &mut self.leaves);
+        range: impl SliceIndex<[Layout], Output = [Layout]>,
+        values: (&Binding, &[Datum<'_>]),
+        bytes_max: usize,
+    ) -> bool {
+        let layouts = &self.layouts[range];
+        let Some(left) = columns::append(layouts, values, 0, &mut self.leaves, bytes_max) else {
+            for at in layouts.iter().flat_map(|it| it.leaves.clone()) {
+                self.leaves[at].truncate(self.buffered_rows);
+            }
+            return false;
+        };
+        self.buffered_bytes += bytes_max - left;
+        true
+    }
+
+    /// Completes a row, each of whose columns has been set once.
+    pub(crate) fn end_row(&mut self) -> Result<()> {
         self.rows += 1;
-        self.buffered_bytes += bytes;
+        self.buffered_rows += 1;
         if self.buffered_bytes >= ROW_GROUP_BYTES { self.flush() } else { Ok(()) }
     }
 
@@ -183,7 +206,8 @@ impl FileWriter {
     }
 
     fn flush(&mut self) -> Result<()> {
-        if std::mem::take(&mut self.buffered_bytes) > 0 {
+        self.buffered_bytes = 0;
+        if std::mem::take(&mut self.buffered_rows) > 0 {
             let mut leaves = std::mem::take(&mut self.leaves);
             let all = Vec::from_iter(
                 leaves.iter_mut().map(|it| Bytes::from(std::mem::take(&mut it.bytes))),
@@ -229,6 +253,7 @@ impl FileWriter {
             pieces: self.pieces,
             rows,
             stats: stats(&metadata),
+            plain: plain_leaves(&metadata),
         })
     }
 }
@@ -265,6 +290,20 @@ fn write_leaf(column: &mut ColumnWriter<'_>, leaf: &Leaf, all: &Bytes) -> Result
 
 fn unexpected(what: &str) -> ParquetError {
     ParquetError::General(format!("unexpected {what}"))
+}
+
+fn plain_leaves(metadata: &ParquetMetaData) -> Vec<ColumnPath> {
+    let Some((_, full @ [first, ..])) = metadata.row_groups().split_last() else {
+        return Vec::new();
+    };
+    let is_plain = |at: usize| {
+        full.iter().all(|group| {
+            let mut pages = group.column(at).page_encoding_stats().into_iter().flatten();
+            pages.any(|it| it.page_type == PageType::DATA_PAGE && it.encoding == Encoding::PLAIN)
+        })
+    };
+    let plain = (0..first.num_columns()).filter(|at| is_plain(*at));
+    plain.map(|at| first.column(at).column_path().clone()).collect()
 }
 
 /// Integers, dates, times, strings and binary values get bounds.
@@ -471,7 +510,7 @@ impl RowFilter<'_> {
 /// Writes the rows of `inputs` that are not deleted to one file with `columns`, in order. Only one
 /// column of one row group is decoded at a time.
 pub(crate) fn merge(columns: &[Column], inputs: &[StoredFile]) -> Result<EncodedFile> {
-    let (mut output, mut paths) = (FileWriter::new(columns)?, Vec::new());
+    let (mut output, mut paths) = (FileWriter::new(columns, &[])?, Vec::new());
     leaf_paths(output.writer.schema_descr().root_schema(), &[], &mut paths);
     let groups = inputs.iter().flat_map(|file| {
         file.reader.metadata().row_groups().iter().enumerate().map(move |(at, it)| (file, at, it))
@@ -504,15 +543,45 @@ mod tests {
     use super::*;
     use crate::schema::{KAFKA_COLUMNS, TableSchema};
 
+    /// A file whose only column is a list of strings.
+    fn lists() -> FileWriter {
+        let mut schema = TableSchema::new();
+        let element = Field::new("element", ValueType::String, Vec::new());
+        schema.bind(&[Field::new("list", ValueType::List, vec![element])]).unwrap();
+        FileWriter::new(&schema.columns[KAFKA_COLUMNS..], &[]).unwrap()
+    }
+
+    fn append(file: &mut FileWriter, items: &[&[u8]], bytes_max: usize) -> bool {
+        let binding = Binding(vec![Some((0, Binding(vec![Some((0, Binding::default()))])))]);
+        let row = [Datum::Nested(items.iter().copied().map(Datum::from).collect())];
+        file.set(.., (&binding, &row), bytes_max) && file.end_row().is_ok()
+    }
+
     #[test]
     fn strings_in_lists_count_towards_the_weight_however_well_they_compress() {
-        let (mut schema, text) = (TableSchema::new(), vec![b'x'; 10_000]);
-        let element = Field::new("element", ValueType::String, Vec::new());
-        let binding = schema.bind(&[Field::new("list", ValueType::List, vec![element])]).unwrap();
-        let columns = &schema.columns[KAFKA_COLUMNS..];
-        let mut file = FileWriter::new(columns).unwrap();
-        let row = [Datum::Nested(vec![text[..].into(); 800])];
-        file.append((&binding, &row), (&Binding::default(), &[]), 8_000_000).unwrap();
+        let (mut file, text) = (lists(), vec![b'x'; 10_000]);
+        assert!(append(&mut file, &[&text[..]; 800], usize::MAX));
         assert!(file.finish().unwrap().weight >= 1_000_000);
+    }
+
+    #[test]
+    fn a_row_above_the_limit_leaves_nothing_behind() {
+        let mut file = lists();
+        let rows: [&[&[u8]]; 5] = [&[&b"x"[..]; 9], &[b"a", b"b"], &[], &[&b"y"[..]; 9], &[b"c"]];
+        assert_eq!(rows.map(|it| append(&mut file, it, 100)), [false, true, true, false, true]);
+        let leaf = &file.leaves[0];
+        assert_eq!((&leaf.bytes[..], &leaf.words[..]), (&b"abc"[..], &[1, 2, 3][..]));
+        assert_eq!([&leaf.definitions[..], &leaf.repetitions], [[3, 3, 1, 3], [0, 1, 0, 0]]);
+    }
+
+    #[test]
+    fn only_a_column_whose_dictionary_overflows_is_reported_as_plain() {
+        for (distinct, plain) in [(10, 0), (u32::MAX, 1)] {
+            let mut file = lists();
+            for row in 0..3_000 {
+                append(&mut file, &[&(row % distinct).to_be_bytes().repeat(1_000)], usize::MAX);
+            }
+            assert_eq!(file.finish().unwrap().plain.len(), plain);
+        }
     }
 }

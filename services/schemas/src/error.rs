@@ -60,6 +60,8 @@ pub(crate) fn invalid(reason: impl Display) -> Error {
     Error::InvalidSchema(shorten(&reason.to_string(), 500))
 }
 
+#[cold]
+#[inline(never)]
 pub(crate) fn invalid_data(path: &str, reason: impl Display) -> Error {
     Error::InvalidData { path: shorten(path, 500), reason: shorten(&reason.to_string(), 500) }
 }

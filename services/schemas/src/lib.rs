@@ -321,6 +321,7 @@ pub fn split_schema_id(payload: &[u8]) -> Result<(i32, &[u8])> {
 }
 
 /// Reads a zigzag varint, as used by Avro and by the Protobuf message indexes.
+#[inline(always)]
 fn read_zigzag(input: &mut &[u8]) -> Option<i64> {
     let raw = prost_reflect::prost::encoding::decode_varint(input).ok()?;
     Some((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())

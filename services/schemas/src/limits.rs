@@ -60,6 +60,7 @@ pub fn is_cancelled() -> bool {
     WAITER.with_borrow(|waiter| waiter.as_ref().is_some_and(|it| it.strong_count() == 0))
 }
 
+#[inline]
 pub(crate) fn at_most(count: usize, limit: usize, what: &'static str) -> Result<()> {
     if count > limit { Err(Error::LimitExceeded { what, limit }) } else { Ok(()) }
 }
@@ -93,6 +94,7 @@ impl WorkBudget {
         Self { limit, steps: Cell::new(0), depth: Cell::new(0) }
     }
 
+    #[inline]
     pub(crate) fn spend(&self, steps: usize) -> Result<()> {
         let before = self.steps.replace(self.steps.get().saturating_add(steps));
         if before / CANCELLATION_STEPS != self.steps.get() / CANCELLATION_STEPS && is_cancelled() {

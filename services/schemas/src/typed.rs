@@ -109,7 +109,11 @@ impl<'a> From<&'a [u8]> for Datum<'a> {
 
 /// Converts nanoseconds to microseconds, rounding down.
 pub(crate) fn microseconds(nanos: i128) -> Result<Datum<'static>> {
-    let micros = i64::try_from(nanos.div_euclid(1000)).ok();
+    let micros = match i64::try_from(nanos) {
+        // A division of 128 bits is slow.
+        Ok(nanos) => Some(nanos.div_euclid(1000)),
+        Err(_) => i64::try_from(nanos.div_euclid(1000)).ok(),
+    };
     micros.map(Datum::Integer).ok_or_else(|| invalid_data("", "the time is out of range"))
 }
 

@@ -12,6 +12,7 @@ use client::{
     TopicView,
 };
 use inspect::tables::TableTopic;
+use parquet::schema::types::ColumnPath;
 use runtime::Nanos;
 
 use super::{Table, describe};
@@ -54,6 +55,8 @@ struct Ingest<'a> {
     synced: Option<i64>,
     /// The open file, with the id of its schema.
     file: Option<(i32, FileWriter)>,
+    /// See [`crate::data_file::EncodedFile::plain`]; that of the previous file in this turn.
+    plain: Vec<ColumnPath>,
     changes: Changes,
     /// The last stable offset of each partition at its first fetch.
     ends: BTreeMap<i32, i64>,
@@ -92,6 +95,7 @@ impl Table {
             synced: None,
             starts: None,
             file: None,
+            plain: Vec::new(),
             changes: Changes::default(),
             ends: BTreeMap::new(),
             truncated: BTreeMap::new(),
@@ -446,7 +450,7 @@ impl Ingest<'_> {
             Some(open) => open,
             none => none.insert((
                 schema_id,
-                FileWriter::new(&self.table.metadata.properties.schema.columns)?,
+                FileWriter::new(&self.table.metadata.properties.schema.columns, &self.plain)?,
             )),
         };
         let has_row = self.table.keys.is_none() || record.key.is_none() || record.value.is_some();
@@ -474,7 +478,9 @@ impl Ingest<'_> {
 
     async fn close_file(&mut self) -> Result<()> {
         let Some((_, file)) = self.file.take().filter(|it| it.1.rows > 0) else { return Ok(()) };
-        let file = self.table.upload(file.finish()?).await?;
+        let mut file = file.finish()?;
+        self.plain = std::mem::take(&mut file.plain);
+        let file = self.table.upload(file).await?;
         self.table.keys.iter_mut().for_each(|it| it.close_file(file.name));
         self.changes.data.added.push(file);
         Ok(())

@@ -7,7 +7,6 @@ use ring::digest::{Context, SHA256};
 use service_schemas::typed::Datum;
 
 use super::{Files, Table};
-use crate::columns::ENTRY_BYTES;
 use crate::data_file::{FileWriter, StoredFile};
 use crate::error::{Error, Result};
 use crate::manifest::DataFile;
@@ -190,8 +189,8 @@ impl Table {
     /// Adds a file with the new deletes to `changes`, or with `all`, one that replaces the others.
     pub(super) async fn add_deletes(&mut self, changes: &mut Changes, all: bool) -> Result<()> {
         let Some(index) = &mut self.keys else { return Ok(()) };
-        let (columns, unbound) = (delete_columns(), Binding::default());
-        let (mut file, binding) = (FileWriter::new(&columns)?, Binding::identity(&columns));
+        let columns = delete_columns();
+        let (mut file, binding) = (FileWriter::new(&columns, &[])?, Binding::identity(&columns));
         // Readers need the deletes sorted by path and row.
         for (path, (name, number)) in BTreeMap::from_iter(
             index.numbers.iter().map(|it| (it.0.below(&self.objects.location), it)),
@@ -205,11 +204,9 @@ impl Table {
             }
             rows.sort_unstable();
             for row in rows {
-                file.append(
-                    (&binding, &[path.as_bytes().into(), Datum::Integer(row.into())]),
-                    (&unbound, &[]),
-                    2 * ENTRY_BYTES + path.len(),
-                )?;
+                let values = [path.as_bytes().into(), Datum::Integer(row.into())];
+                file.set(.., (&binding, &values), usize::MAX);
+                file.end_row()?;
             }
             self.writer.world.yield_if_needed().await;
         }

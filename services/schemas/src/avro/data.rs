@@ -96,6 +96,7 @@ impl<'a> Decoder<'a, '_> {
         }
     }
 
+    #[inline(always)]
     pub(super) fn boolean(&mut self) -> Result<bool> {
         match self.array()? {
             [byte @ (0 | 1)] => Ok(byte == 1),
@@ -104,6 +105,7 @@ impl<'a> Decoder<'a, '_> {
     }
 
     /// Returns the number of items in the next block of an array or map; 0 at its end.
+    #[inline(always)]
     pub(super) fn block(&mut self) -> Result<u64> {
         let count: i64 = self.integer()?;
         if count < 0 {
@@ -122,15 +124,18 @@ impl<'a> Decoder<'a, '_> {
         at_most(self.out.len(), MAX_DECODED_BYTES, "bytes of decoded JSON")
     }
 
+    #[inline(always)]
     pub(super) fn integer<T: TryFrom<i64>>(&mut self) -> Result<T> {
         let value = read_zigzag(&mut self.input).and_then(|value| T::try_from(value).ok());
         value.ok_or_else(|| invalid_data("", "an integer is truncated or out of range"))
     }
 
+    #[inline(always)]
     pub(super) fn take(&mut self, length: usize) -> Result<&'a [u8]> {
         self.input.split_off(..length).ok_or_else(|| invalid_data("", "the data is truncated"))
     }
 
+    #[inline(always)]
     pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N]> {
         self.take(N)?.try_into().map_err(|error| invalid_data("", error))
     }
@@ -140,6 +145,17 @@ impl<'a> Decoder<'a, '_> {
         str::from_utf8(self.take(length)?).map_err(|error| invalid_data("", error))
     }
 
+    /// Like [`Self::string`], but much faster for short ASCII text.
+    #[inline(always)]
+    pub(super) fn utf8(&mut self) -> Result<&'a [u8]> {
+        let length = self.integer()?;
+        match self.take(length)? {
+            bytes if bytes.is_ascii() => Ok(bytes),
+            bytes => str::from_utf8(bytes).map(str::as_bytes).map_err(|it| invalid_data("", it)),
+        }
+    }
+
+    #[inline(always)]
     pub(super) fn choice<T>(&mut self, choices: &'a [T]) -> Result<&'a T> {
         let index: usize = self.integer()?;
         choices.get(index).ok_or_else(|| invalid_data("", format!("index {index} is out of range")))

@@ -102,7 +102,27 @@ impl LogicalTypes {
         decoder.expect_end().map(|()| value)
     }
 
+    /// Reads the most common types without a call, which would cost more than they do.
+    #[inline(always)]
     fn datum<'a>(
+        &self,
+        input: &mut Decoder<'a, '_>,
+        id: NodeId,
+        field: &Field,
+    ) -> Result<Datum<'a>> {
+        Ok(match (&input.schema.nodes[id].kind, field.kind) {
+            (_, ValueType::Json) => return self.other(input, id, field),
+            (Kind::Boolean, _) => Datum::Boolean(input.boolean()?),
+            (Kind::Int, _) => self.integer(id, input.integer::<i32>()?.into())?,
+            (Kind::Long, _) => self.integer(id, input.integer()?)?,
+            (Kind::Float, _) => Datum::Real(f32::from_le_bytes(input.array()?).into()),
+            (Kind::Double, _) => Datum::Real(f64::from_le_bytes(input.array()?)),
+            (Kind::String, _) => input.utf8()?.into(),
+            _ => return self.other(input, id, field),
+        })
+    }
+
+    fn other<'a>(
         &self,
         input: &mut Decoder<'a, '_>,
         id: NodeId,
@@ -124,12 +144,9 @@ impl LogicalTypes {
         }
         Ok(match &schema.nodes[id].kind {
             Kind::Null | Kind::Forward(_) => Datum::Null,
-            Kind::Boolean => Datum::Boolean(input.boolean()?),
-            Kind::Int => self.integer(id, input.integer::<i32>()?.into())?,
-            Kind::Long => self.integer(id, input.integer()?)?,
-            Kind::Float => Datum::Real(f32::from_le_bytes(input.array()?).into()),
-            Kind::Double => Datum::Real(f64::from_le_bytes(input.array()?)),
-            Kind::String => input.string()?.as_bytes().into(),
+            Kind::Boolean | Kind::Int | Kind::Long | Kind::Float | Kind::Double | Kind::String => {
+                unreachable!("`datum` reads these types")
+            }
             Kind::Enum { symbols, .. } => input.choice(symbols)?.as_bytes().into(),
             Kind::Fixed(size) => self.bytes(id, field, input.take(*size)?, budget)?,
             Kind::Bytes => {
@@ -188,6 +205,7 @@ impl LogicalTypes {
         })
     }
 
+    #[inline(always)]
     fn integer(&self, id: NodeId, value: i64) -> Result<Datum<'static>> {
         match self.0[id] {
             Some(
