@@ -37,7 +37,8 @@ fn an_offset_from_before_a_truncation_keeps_its_leader_epoch() {
 
 #[test]
 fn offsets_do_not_expire_while_only_the_records_can_be_copied() {
-    play(&[], async |old, new| {
+    // The setting makes the mirror store its progress often.
+    play(&[("delete.retention.ms", "40000")], async |old, new| {
         old.commit("group", 3).await;
         let moves = [0, 1, 2].map(|it| (("__consumer_offsets".to_owned(), it), Some(vec![1])));
         old.admin.reassign(&moves).await.unwrap();
