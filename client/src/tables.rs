@@ -44,8 +44,8 @@ pub struct TableEntry {
     pub nonce: u64,
     /// When the epoch was raised, in Unix milliseconds.
     pub opened_ms: i64,
-    /// When the table was disabled or its topic deleted, in Unix milliseconds, if that was after its
-    /// latest commit.
+    /// When the table was disabled or its topic deleted, in Unix milliseconds, if that was after
+    /// its latest commit.
     pub disabled_ms: Option<i64>,
     /// The URL of the writer's catalog.
     pub catalog: String,

@@ -331,7 +331,7 @@ async fn copy(
                     Some((end, last))
                         if offset >= end && !mutation::on(Bug::MirrorOffsetNotCapped) =>
                     {
-                        // An older epoch shows consumers that the offset is from before a truncation.
+                        // An older epoch lets consumers detect a truncation of the source.
                         let epoch = if epoch < 0 { last } else { epoch.min(last) };
                         partitions.push((index, end, epoch, metadata));
                     }

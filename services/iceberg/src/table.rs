@@ -33,8 +33,8 @@ use crate::scheduler::Writer;
 const LARGE_FILES_MAX: usize = 32;
 const MANIFEST_FILES_MAX: u64 = 4096;
 const FORMER_TOPICS_MAX: usize = 8;
-/// No operator lowers `delete.retention.ms`, has a log compacted twice and restores the setting in
-/// less time than this, which allows for a failover of the service.
+/// `delete.retention.ms` is assumed not to be lowered, applied and restored in less time than this.
+/// A lower value would report gaps after each failover of the service.
 pub(crate) const UNOBSERVED_MS_MAX: i64 = 120_000;
 
 /// The files of the current snapshot.
