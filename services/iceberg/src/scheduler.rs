@@ -17,9 +17,7 @@ use runtime::{Nanos, ObjectStore, World};
 use crate::convert::SchemaSource;
 use crate::error::{Error, Result};
 use crate::metrics::WriterMetrics;
-use crate::table::{
-    Sweeper, Table, UNOBSERVED_MS_MAX, delete_dropped, named, note_disabled, recover,
-};
+use crate::table::{Sweeper, Table, delete_dropped, named, note_disabled, recover};
 
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
 /// No turn starts if the brokers have not confirmed for this long that the store may be changed.
@@ -74,6 +72,9 @@ pub(crate) struct Writer {
     pub(crate) keys: Cell<u64>,
     /// Whether the cluster is known not to be a copy of a running one.
     pub(crate) may_delete: Cell<bool>,
+    /// Since when the topics' settings have been read without an interruption, in Unix
+    /// milliseconds.
+    pub(crate) settings_read_since_ms: Cell<i64>,
 }
 
 /// A table that is assigned to this instance.
@@ -106,8 +107,6 @@ struct Scheduler {
     jobs: RefCell<BTreeMap<TopicId, Job>>,
     changed: Notify,
     may_write_until: Cell<Nanos>,
-    /// When the settings of the topics were last read with a usable store, in Unix milliseconds.
-    observed_ms: Cell<i64>,
     /// One worker at a time sweeps.
     sweeping: Semaphore,
     /// When the service was last denied a write to `_iceberg`, and the error.
@@ -147,11 +146,11 @@ pub async fn run_writer(
             metrics,
             keys: Cell::new(0),
             may_delete: Cell::new(false),
+            settings_read_since_ms: Cell::new(0),
         }),
         jobs: RefCell::default(),
         changed: Notify::new(),
         may_write_until: Cell::default(),
-        observed_ms: Cell::default(),
         sweeping: Semaphore::new(1),
         denied: RefCell::default(),
     };
@@ -211,11 +210,8 @@ impl Scheduler {
             )),
             problem => problem.map(|it| it.to_string()),
         };
-        if problem.is_none()
-            && world.wall_ms() - self.observed_ms.replace(world.wall_ms()) > UNOBSERVED_MS_MAX
-        {
-            // Opening a table again accounts for the settings that its topic may have had.
-            self.assign(BTreeMap::new());
+        if world.now() >= self.may_write_until.get() {
+            self.writer.settings_read_since_ms.set(world.wall_ms());
         }
         self.may_write_until.set(if problem.is_none() {
             began + PERMISSION_VALIDITY

@@ -8,7 +8,6 @@ mod upsert;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Duration;
 
 use client::tables::{Phase, TableEntry};
 use client::{Admin, ClientError, LogPosition, OffsetQuery, TopicView};
@@ -33,9 +32,6 @@ use crate::scheduler::Writer;
 const LARGE_FILES_MAX: usize = 32;
 const MANIFEST_FILES_MAX: u64 = 4096;
 const FORMER_TOPICS_MAX: usize = 8;
-/// `delete.retention.ms` is assumed not to be lowered, applied and restored in less time than this.
-/// A lower value would report gaps after each failover of the service.
-pub(crate) const UNOBSERVED_MS_MAX: i64 = 120_000;
 
 /// The files of the current snapshot.
 #[derive(Default)]
@@ -175,17 +171,6 @@ impl Table {
             hint,
             regressed_at: None,
         };
-        // `delete.retention.ms` may have had any value while no writer checked it.
-        let interval = topic.commit_interval_ms.map(Duration::from_millis);
-        let due_ms = table.metadata.totals().committed_ms.saturating_add_unsigned(
-            interval.unwrap_or(writer.config.commit_interval).as_millis() as u64,
-        );
-        if current.is_some()
-            && (table.entry.disabled_ms.is_some()
-                || world.wall_ms().saturating_sub(due_ms) > UNOBSERVED_MS_MAX)
-        {
-            table.metadata.properties.offsets.tombstone_retention_ms = Some(0);
-        }
         if let Phase::Resuming(ends) = &table.entry.phase {
             let offsets = &mut table.metadata.properties.offsets;
             for (&index, &(mut end)) in ends.range(0..offsets.partitions.len() as i32) {

@@ -324,10 +324,15 @@ impl Ingest<'_> {
     fn check_tombstones(&mut self) {
         let behind_ms =
             (self.table.writer.world.wall_ms() - self.table.complete_ms()).max(0).unsigned_abs();
+        // While no writer read the topic's settings, `delete.retention.ms` may have been 0.
+        let known_since_ms =
+            self.table.entry.opened_ms.max(self.table.writer.settings_read_since_ms.get());
+        let unknown = (self.table.complete_ms() < known_since_ms).then_some(0);
         let lowest = self
             .offsets()
             .tombstone_retention_ms
             .into_iter()
+            .chain(unknown)
             .chain(self.topic.tombstone_retention_ms)
             .min();
         self.offsets().tombstone_retention_ms = lowest;
