@@ -27,8 +27,8 @@ const CONCURRENT_LOOKUPS: usize = 16;
 pub struct TableEntry {
     /// The name of the topic.
     pub topic: String,
-    /// The names from which the topic was restored under another one, each with the Unix times in
-    /// milliseconds between which the table was written under that name.
+    /// The topic's names before `topic restore --as`, each with the time range in which the table
+    /// was written under that name, in Unix milliseconds.
     pub former_topics: BTreeMap<String, Range<i64>>,
     /// When the entry was created or got its name, in Unix milliseconds.
     pub created_ms: i64,
@@ -108,8 +108,8 @@ pub type NamedTables = BTreeMap<String, (TopicId, TableEntry)>;
 /// Returns the tables that are not dropped, by name. Of several topics that had one name, the one
 /// whose table was opened last keeps it, and the others get their topic id as a suffix.
 ///
-/// Some readers ignore case. Of the names that differ only in case, the first to have a table stays
-/// as it is, so that a new topic cannot take over the queries for another.
+/// Some readers ignore case. If names differ only in case, the oldest table keeps its name and the
+/// others get the suffix too, so that a new topic cannot receive another's queries.
 pub fn by_name(entries: BTreeMap<TopicId, TableEntry>) -> NamedTables {
     let (mut entries, mut spellings) = (Vec::from_iter(entries), BTreeMap::new());
     let claims = entries.iter().flat_map(|(_, it)| {
@@ -125,7 +125,7 @@ pub fn by_name(entries: BTreeMap<TopicId, TableEntry>) -> NamedTables {
     let suffixes = BTreeSet::from_iter(entries.iter().map(|it| hex(it.0)));
     for (id, entry) in entries {
         let mut name = table_name(&entry.topic);
-        // Nor can a topic take the name that another table has because of its id.
+        // A topic that is named like another table plus its id suffix must not displace that table.
         if name.rsplit_once('_').is_some_and(|it| suffixes.contains(&it.1.to_ascii_lowercase())) {
             name = format!("{name}_{}", hex(id));
         }

@@ -171,7 +171,8 @@ async fn sync_type(
     result.map(|()| obstacles)
 }
 
-/// Lets the group coordinators expire the offsets that a complete pass has not renewed.
+/// Records on every shard that the copy of the groups that began at `began_ms` had no failure. A
+/// copied offset expires only if such copies have stopped renewing it.
 async fn note_copied(context: &LinkContext, kind: GroupType, began_ms: i64) {
     let LinkContext { shard, name, .. } = context;
     for id in ShardId::all(shard.count()) {
@@ -184,7 +185,7 @@ async fn note_copied(context: &LinkContext, kind: GroupType, began_ms: i64) {
                 GroupType::Share => copied.share_offsets_ms = began_ms,
             }
         });
-        // A shard that has stopped expires nothing.
+        // This fails only if the shard has stopped, and its group coordinators with it.
         let _gone = noted.await;
     }
 }
@@ -331,7 +332,7 @@ async fn copy(
                     Some((end, last))
                         if offset >= end && !mutation::on(Bug::MirrorOffsetNotCapped) =>
                     {
-                        // An older epoch lets consumers detect a truncation of the source.
+                        // Keep the commit's epoch, with which a consumer detects a truncation.
                         let epoch = if epoch < 0 { last } else { epoch.min(last) };
                         partitions.push((index, end, epoch, metadata));
                     }

@@ -38,7 +38,7 @@ const CALLS_MAX: u64 = 64;
 /// ([`protocol::formats`]) that implies that every broker serves it.
 const INTER_BROKER_VERSIONS: [(Api, i16); 9] = [
     (Api::ListOffsets, 11),
-    // From format level 9 on.
+    // Sent only from format level 9 on, because older brokers may reject it.
     (Api::OffsetForLeaderEpoch, 4),
     (Api::AddPartitionsToTxn, 5),
     (Api::WriteTxnMarkers, 2),

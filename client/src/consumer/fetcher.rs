@@ -204,8 +204,9 @@ impl Shared {
         }
     }
 
-    /// Finds the epoch of the batch before each position whose first fetch had no batch. A mirror's
-    /// batches have lower epochs than its leader, whose own would not show a truncation.
+    /// Looks up the last batch's leader epoch for each partition whose first fetch was empty. The
+    /// leader's current epoch is no substitute on a mirror: it is above the epochs of all copied
+    /// batches, so a check with it would miss a truncation (KIP-320).
     async fn look_up_last_epochs(
         &self,
         peer: &Peer,

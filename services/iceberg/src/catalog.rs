@@ -156,8 +156,8 @@ impl Catalog {
             .collect())
     }
 
-    /// The allow ACLs of a deleted topic's name may be meant for another topic by now, so its table
-    /// needs one of its own.
+    /// Requires Read on the table's topic. If that is deleted, its name and the ACLs for the name
+    /// may belong to another topic, so the table needs an ACL for `/iceberg/TOPIC/ID`.
     async fn authorize_read(
         &self,
         permissions: &Permissions,

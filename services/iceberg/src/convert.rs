@@ -63,8 +63,7 @@ pub(crate) struct Prepared<'a> {
 }
 
 pub(crate) struct Converter {
-    /// That of the topic's name, and then those of its former names, which other topics may have
-    /// taken since.
+    /// The subject of the topic's current name, followed by those of its former names.
     subjects: Vec<Subject>,
     known: BTreeMap<SchemaId, KnownSchema>,
     cached_bytes: usize,

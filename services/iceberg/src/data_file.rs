@@ -122,7 +122,7 @@ pub(crate) struct EncodedFile {
 pub(crate) struct FileWriter {
     layouts: Vec<Layout>,
     pub(crate) rows: u32,
-    /// The rows in `leaves`.
+    /// The number of complete rows that are buffered in `leaves` for the next row group.
     buffered_rows: usize,
     leaves: Vec<Leaf>,
     buffered_bytes: usize,

@@ -82,7 +82,8 @@ pub(crate) struct Writer {
 struct Job {
     /// `None` if the table is disabled, or its topic is deleted.
     topic: Option<TableTopic>,
-    /// Whether it was taken from this instance during a turn, and must not get another.
+    /// Whether the table was assigned to another instance while a worker had it. No worker may take
+    /// it again.
     is_revoked: bool,
     due: Nanos,
     /// `None` while a worker has it.

@@ -366,7 +366,8 @@ fn rolled_forward(entry: &TableEntry, hint: Option<FileName>) -> Option<TableEnt
     })
 }
 
-/// The entry of a table whose topic now has this name.
+/// Returns `known`, or a new entry, with `name` as its topic. A different earlier name is added to
+/// the former ones.
 pub(crate) fn named(known: Option<&TableEntry>, name: &str, now_ms: i64) -> TableEntry {
     let mut entry = known.cloned().unwrap_or_default();
     let former = std::mem::replace(&mut entry.topic, name.to_owned());
@@ -392,7 +393,8 @@ fn claimed(entry: TableEntry, hint: Option<FileName>) -> Option<TableEntry> {
     Some(entry)
 }
 
-/// Stores that nothing checks the settings of a table's topic from now on.
+/// Stores the time at which the table was disabled or its topic deleted. If the topic is restored
+/// under another name, later schemas of its former subject are not used.
 pub(crate) async fn note_disabled(writer: &Writer, id: TopicId, entry: &TableEntry) -> Result<()> {
     let next = TableEntry { disabled_ms: Some(writer.world.wall_ms()), ..entry.clone() };
     writer.log.update(id, |it| (it == Some(entry)).then(|| next.clone())).await?;

@@ -345,8 +345,9 @@ impl Log {
         ProducerEpoch::new(open.epoch)
     }
 
-    /// Whether the producer's open transaction was already open in a snapshot from which the log
-    /// was loaded. That sets the superseding offset, which compaction keeps below such records.
+    /// Whether the producer's open transaction began in a snapshot from which this log was loaded.
+    /// Only loading a snapshot moves the superseding offset past an open transaction; compaction
+    /// stops at the last stable offset.
     pub fn has_loaded_transaction(&self, producer: ProducerId) -> bool {
         self.with_state(|state| {
             let open = state.transactions.open(producer.get());

@@ -94,7 +94,8 @@ pub(super) fn unrenewed_ms(
 ) -> Option<i64> {
     let image = shard.view.image();
     let (mirror, partition) = state_of(&image, topic, *index).filter(|_| found.is_mirrored)?;
-    // A pass that began before the group was loaded here has left it out.
+    // The link copies only the groups that this broker coordinates, so a copy that began before
+    // `loaded_ms`, when the group coordinator loaded this group, did not renew its offsets.
     let copied_ms = Some(groups_copied(shard, mirror).offsets_ms).filter(|it| *it > loaded_ms);
     let copied_ms = partition.progress.caught_up_ms.min(copied_ms.unwrap_or(0));
     Some(match mirror.state.is_promoted() {

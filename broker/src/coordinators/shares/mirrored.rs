@@ -29,8 +29,8 @@ pub(super) fn awaits_copy(shard: &Shard, id: TopicPartition) -> bool {
     image.links().is_promoting(id.topic) || age_ms.is_some_and(|it| it.abs() < FIRST_COPY_MS)
 }
 
-/// Whether a group without a state here may have a backlog on the source that was never copied:
-/// before a promotion, and after a forced one until the link is deleted.
+/// Whether a share group that has no start offset here may have one on the source that was not
+/// copied. That holds before a promotion, and after a forced one until the link is deleted.
 pub(super) fn may_lack_start(shard: &Shard, id: TopicPartition) -> bool {
     let image = shard.view.image();
     image.links().mirror(id.topic).is_some_and(|it| match it.state {

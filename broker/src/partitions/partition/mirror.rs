@@ -44,12 +44,12 @@ pub(crate) struct LinkStates {
     pub(crate) throttled_until: RefCell<BTreeMap<String, Nanos>>,
     /// On shard 0: held from reading a link's group offsets to committing them, by link and task.
     pub(crate) group_locks: RefCell<BTreeMap<(String, &'static str), Rc<Semaphore>>>,
-    /// By link.
+    /// The latest successful copies of group offsets, by the name of the link.
     pub(crate) groups_copied: RefCell<BTreeMap<String, GroupsCopied>>,
 }
 
-/// When the latest pass began that copied all of a link's groups that this broker coordinates, in
-/// Unix milliseconds; 0 before the first.
+/// The start times of a link's latest successful copies of consumer group offsets and of share
+/// group offsets, in Unix milliseconds. A time is 0 until a copy has succeeded on this broker.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct GroupsCopied {
     pub(crate) offsets_ms: i64,

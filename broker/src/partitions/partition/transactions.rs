@@ -172,7 +172,8 @@ impl Partition {
             let text = "the transaction began before a quorum recovery and must be aborted";
             return Err(ProduceError::new(ErrorCode::InvalidTxnState, text));
         }
-        // Its abort marker may be lost, and the next transaction would then commit its records.
+        // The open transaction may have been aborted by a marker that the snapshot lacks. If the
+        // producer's next transaction joined it, that commit would expose the aborted records.
         if origin != BatchOrigin::Broker && self.log.has_loaded_transaction(id) {
             let text = "the transaction was open in a loaded snapshot and must be aborted";
             return Err(ProduceError::new(ErrorCode::InvalidTxnState, text));

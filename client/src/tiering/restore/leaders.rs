@@ -10,9 +10,10 @@ use crate::ClientError;
 
 /// How long to wait for leaders if none of them finishes a partition and one reports an error.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
-/// How long failed aborts are retried, as while the followers copy the restored records.
+/// How long failed aborts are retried. They can fail while followers copy the restored records.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(60);
-/// A producer that has written more recently may be running, as when a restore is repeated.
+/// How long a producer of this cluster must be idle before its transaction counts as hanging. A
+/// restore can be repeated while producers run, and must not abort their transactions.
 const IDLE_MIN: Duration = Duration::from_secs(30);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -87,7 +88,8 @@ impl Restore<'_> {
         }
     }
 
-    /// Those of this cluster's producers count too if they hang, as after a quorum recovery.
+    /// Aborts the open transactions in `topic` whose producer id no transaction coordinator has,
+    /// and the hanging ones of other producers, which a quorum recovery can leave.
     async fn abort_unknown_transactions(&self, topic: &str) -> Result<(), ClientError> {
         self.admin.describe_topic(topic).await?;
         let open = self.admin.open_transactions(topic).await?;

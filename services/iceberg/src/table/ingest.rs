@@ -55,7 +55,7 @@ struct Ingest<'a> {
     synced: Option<i64>,
     /// The open file, with the id of its schema.
     file: Option<(i32, FileWriter)>,
-    /// See [`crate::data_file::EncodedFile::plain`]; that of the previous file in this turn.
+    /// The leaf columns whose dictionary overflowed in this turn's previous file.
     plain: Vec<ColumnPath>,
     changes: Changes,
     /// The last stable offset of each partition at its first fetch.
@@ -300,7 +300,7 @@ impl Ingest<'_> {
     fn skip_to(&mut self, partition: i32, next: i64) {
         let LogPosition { offset: first, epoch } = self.position(partition);
         self.offsets().seek(partition, LogPosition::at(next));
-        // The records that would show a truncation are gone.
+        // A truncation below `first` cannot be detected, because those records are deleted too.
         let has_new_leader =
             self.view.partition(partition).is_some_and(|it| it.leader_epoch > epoch);
         let earlier = match first > 0 && has_new_leader {

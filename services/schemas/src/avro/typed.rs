@@ -102,7 +102,7 @@ impl LogicalTypes {
         decoder.expect_end().map(|()| value)
     }
 
-    /// Reads the most common types without a call, which would cost more than they do.
+    /// Reads a value. Primitive types are decoded inline, because a call costs more than they do.
     #[inline(always)]
     fn datum<'a>(
         &self,

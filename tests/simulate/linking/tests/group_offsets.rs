@@ -1,4 +1,4 @@
-//! Scenarios in which copied group offsets meet failures of the source.
+//! Tests of copied group offsets when the source has an unclean election or no group coordinator.
 
 use protocol::kafka::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
