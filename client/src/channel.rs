@@ -60,7 +60,8 @@ struct Shared {
     wake: Notify,
     ended: Notify,
     reads_in_batches: Cell<bool>,
-    /// While a native frame is incomplete: when its latest bytes arrived.
+    allows_slow_responses: Cell<bool>,
+    /// When the latest bytes arrived, if they extend the timeout of a response.
     receiving_at: Cell<Option<Nanos>>,
     /// Wakes the receive task of a channel that reads in batches when a response is awaited.
     awaited: Rc<Notify>,
@@ -163,6 +164,7 @@ impl Channel {
             wake: Notify::new(),
             ended: Notify::new(),
             reads_in_batches: Cell::new(false),
+            allows_slow_responses: Cell::new(false),
             receiving_at: Cell::new(None),
             awaited: Rc::new(Notify::new()),
             certificate,
@@ -176,6 +178,12 @@ impl Channel {
     /// [`Self::response`], which saves a wake-up for each. Has no effect with TLS.
     pub(crate) fn read_in_batches(&self) {
         self.0.shared.reads_in_batches.set(true);
+    }
+
+    /// Extends the timeout of every response for as long as bytes arrive, also those of earlier
+    /// responses.
+    pub(crate) fn allow_slow_responses(&self) {
+        self.0.shared.allows_slow_responses.set(true);
     }
 
     /// Waits until the number of in-flight requests is below the limit.
@@ -440,8 +448,8 @@ async fn receive_all(shared: Rc<Shared>, world: World, mut receiver: Receiver) {
             },
             Err(reason) => break reason,
         }
-        let is_receiving =
-            !matches!(shared.framing, Framing::Kafka { .. }) && !receive_buffer.is_empty();
+        let is_receiving = shared.allows_slow_responses.get()
+            || !matches!(shared.framing, Framing::Kafka { .. }) && !receive_buffer.is_empty();
         shared.receiving_at.set(is_receiving.then(|| world.now()));
         let is_batched = shared.reads_in_batches.get() && matches!(receiver, Receiver::Plain(_));
         if is_batched {

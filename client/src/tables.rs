@@ -242,8 +242,11 @@ pub async fn describe(
 
 /// Returns [`TableStatus::lag`].
 pub async fn lag(admin: &Admin, entry: &TableEntry) -> Option<u64> {
-    let view =
-        admin.describe_topic(&entry.topic).await.ok().filter(|_| !entry.offsets.is_empty())?;
+    // The offsets of a stopped table are those of records that the topic has lost.
+    if entry.offsets.is_empty() || matches!(entry.phase, Phase::Stopped(_)) {
+        return None;
+    }
+    let view = admin.describe_topic(&entry.topic).await.ok()?;
     let ends = admin.topic_offsets(&view, OffsetQuery::LatestCommitted).await;
     let offsets = view.partitions.iter().zip(entry.offsets.iter().chain(std::iter::repeat(&0)));
     offsets.into_iter().try_fold(0_u64, |sum, (it, offset)| {

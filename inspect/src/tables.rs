@@ -53,4 +53,11 @@ pub struct TableTopic {
     pub upsert: bool,
     /// `delete.retention.ms`, if the topic is compacted.
     pub tombstone_retention_ms: Option<u64>,
+    /// The link, if the topic is a read-only mirror.
+    #[serde(default)]
+    pub link: Option<String>,
+    /// If the topic has an upsert table and is or was a mirror: for each partition, a number that
+    /// changes when the partition is copied again.
+    #[serde(default)]
+    pub copies: Vec<i32>,
 }

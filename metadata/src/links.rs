@@ -20,6 +20,8 @@ pub const SOURCE_EPOCH_MAX: i32 = 1 << 30;
 pub const SOURCE_OFFSET_MAX: i64 = 1 << 45;
 /// The number of [`Rewind`]s that a partition keeps apart.
 const REWINDS_MAX: usize = 8;
+/// The topic of the schema registry.
+pub const SCHEMAS_TOPIC: &str = "_schemas";
 /// The configs that determine which records a topic keeps.
 pub const RETENTION_CONFIGS: [&str; 3] = ["cleanup.policy", "retention.ms", "retention.bytes"];
 /// The topic configs whose effective values follow the source.
@@ -81,6 +83,20 @@ pub struct Link {
     pub state: MirrorState,
 }
 
+impl Link {
+    /// Those of [`Self::configs`] that apply to a new mirror of `topic`. The schemas must not
+    /// expire, and can be neither tiered nor written to a table.
+    pub fn configs_for(&self, topic: &str) -> ConfigMap {
+        let is_unsafe = |key: &str| {
+            RETENTION_CONFIGS.contains(&key)
+                || ["iceberg.", "remote.", "local."].iter().any(|it| key.starts_with(it))
+        };
+        let mut configs = self.configs.clone();
+        configs.retain(|key, _| topic != SCHEMAS_TOPIC || !is_unsafe(key));
+        configs
+    }
+}
+
 /// The steps of a promotion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MirrorState {
@@ -123,15 +139,16 @@ pub struct Mirror {
 }
 
 impl Mirror {
-    /// The state of a topic that becomes a mirror of the link `name` at `now_ms`.
-    pub fn new(name: &str, link: &Link, now_ms: i64) -> Self {
-        let overrides = link.configs.keys().filter(|it| COPIED_CONFIGS.contains(&it.as_str()));
+    /// The state of `topic` when it becomes a mirror of the link `name` at `now_ms`.
+    pub fn new(topic: &str, name: &str, link: &Link, now_ms: i64) -> Self {
+        let overrides =
+            link.configs_for(topic).into_keys().filter(|it| COPIED_CONFIGS.contains(&it.as_str()));
         Self {
             link: name.to_owned(),
             source_id: TopicId::ZERO,
             state: link.state,
             since_ms: now_ms,
-            overrides: overrides.cloned().collect(),
+            overrides: overrides.collect(),
             had_shorter_retention: false,
             raised_delete_retention: None,
         }

@@ -5,9 +5,11 @@
 //! therefore skips past the values that the lost metadata can have reached, and no leader or ISR is
 //! trusted: each partition waits until its replicas have reported where their logs end.
 
+use protocol::mutation::{self, Bug};
 use protocol::{BrokerId, LeaderEpoch, Offset, TopicId, formats};
 
 use crate::balancer::BalancerRecord;
+use crate::links::{Link, LinkRecord};
 use crate::record::{BrokerRecord, BrokerState, PartitionRecord};
 use crate::{Image, Partition, Record};
 
@@ -147,6 +149,13 @@ pub fn first_image(
                 let now_ms = GENERATION_ZERO_MS + i64::from(generation) * 60_000;
                 let expires_ms = expires_ms.max(now_ms + RESTORABLE_MS);
                 Record::TopicSoftDeleted { topic, deleted_ms, expires_ms }
+            }
+            // The lost metadata may have promoted its mirrors. They would then follow a source that
+            // has since deleted their records.
+            Record::Link(LinkRecord::Link(name, Some(link))) if !link.state.is_promoted() => {
+                let link =
+                    Box::new(Link { is_paused: !mutation::on(Bug::StandbyLinkNotPaused), ..*link });
+                Record::Link(LinkRecord::Link(name, Some(link)))
             }
             Record::Partition(it) => Record::Partition(PartitionRecord {
                 leader: None,

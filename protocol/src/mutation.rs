@@ -87,6 +87,8 @@ bugs! {
     HoleNotSkipped,
     /// A cluster changes an object store that another cluster has taken over.
     OwnershipIgnored,
+    /// A leader aborts the transactions that are open in a snapshot that it loads.
+    LoadedTransactionsAborted,
     /// Replay creates a deleted log again from its `Adopt` entry.
     DeletedLogRevived,
     /// Each replica removes tombstones and transaction markers without regard to the others.
@@ -121,6 +123,16 @@ bugs! {
     MirrorOffsetNotCapped,
     /// A copied group offset replaces one that a local client has committed.
     MirrorOverwritesCommit,
+    /// A link continues after a quorum recovery, which may have lost its promotion.
+    StandbyLinkNotPaused,
+    /// A link creates a mirror again although the object store has its records.
+    StandbyStoreNotSearched,
+    /// A partition that a recovery adds to a mirror is an ordinary one.
+    StandbyPartitionNotMirrored,
+    /// A mirror ignores the commit of a transaction from before a lost promotion.
+    StandbyCommitIgnored,
+    /// The snapshot of a mirror that was copied again is extended.
+    StandbySnapshotKept,
     /// The writer of an Iceberg table commits although the table's entry has changed.
     TableWriterNotFenced,
     /// A table continues from its entry although its version hint is newer.

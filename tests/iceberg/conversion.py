@@ -10,8 +10,9 @@ from datetime import date, datetime
 from decimal import Decimal
 from pathlib import Path
 
+from confluent_kafka import Producer
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
-from launcher import TARGET, http_json
+from launcher import TARGET, http_json, until
 from readers import DuckDb, Spark
 from rig import BINARY, array, assert_equal, in_order, logical, record
 
@@ -157,6 +158,29 @@ def expensive_schemas(rig):
     # The limit applies to writable mappings, and the allocator keeps them, so this is their peak.
     status = Path(f"/proc/{rig.broker.children()[0]}/status").read_text()
     assert int(status.split("VmData:")[1].split()[0]) < 224 << 10, status
+
+
+def little_memory(rig):
+    """Tables that need more memory than there is wait or slow down, and the process keeps running."""
+    rig.start(settings='services-memory = "512MiB"')
+    rig.producer = Producer(rig.client | {"compression.type": "zstd", "message.max.bytes": 100 << 20})
+    for topic in "batch", "json", "small":
+        rig.create(topic)
+    rig.send("batch", [b"x" * (60 << 20)])
+    rig.send("json", [rig.register("json", "{}", "JSON") + json.dumps([{"a": "b"}] * 240_000).encode()] * 8)
+    for topic, cause in ("batch", "a large batch"), ("json", "a large JSON value"):
+        assert cause in rig.wait(topic, state="failing")["error"]
+    wide = record("R", **{"n" * 120 + str(it): "null" for it in range(900)})
+    for field in wide["fields"]:
+        field["aliases"] = [field["name"] + it for it in "abcdefg"]
+    for number in range(40):
+        rig.create(topic := f"wide-{number}", "iceberg.commit.interval.ms=1000")
+        rig.send(topic, [rig.avro(topic, wide)({})])
+    until("some tables are closed", lambda: "keeping this table open" in json.dumps(rig.tables()), 120)
+    until("all have their row", lambda: sum(it["rows"] for it in rig.tables().values()) == 40, 120)
+    rig.send("small", ["value"])
+    rig.wait("small", rows=1, state="running")
+    assert "restarting it" not in rig.broker.log.read_text()
 
 
 def random_avro_type(depth, in_union=False):

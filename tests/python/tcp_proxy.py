@@ -21,10 +21,14 @@ def close(*sockets):
 
 
 class Proxy:
-    """Forwards `address` to `target`. Responses pass through `change`, and arrive `delay` seconds late."""
+    """Forwards `address` to `target`. Responses pass through `change`, and arrive `delay` seconds late.
+
+    With `rate`, each connection receives that many bytes per second.
+    """
 
     def __init__(self, target):
         self.target, self.delay, self.change, self.open = target, 0, bytes, set()
+        self.rate = None
         self.listener = socket.create_server(("127.0.0.1", free_port()))
         self.address = f"127.0.0.1:{self.listener.getsockname()[1]}"
         spawn(self.accept)
@@ -49,6 +53,10 @@ class Proxy:
                   lambda: responses.put(None))
             for due, data in iter(responses.get, None):
                 time.sleep(max(0, due - time.monotonic()))
+                while self.rate and len(data) > self.rate // 10:
+                    client.sendall(data[:self.rate // 10])
+                    data = data[self.rate // 10:]
+                    time.sleep(0.1)
                 client.sendall(data)
             close(client)
         self.open.discard(client)

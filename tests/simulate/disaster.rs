@@ -1,7 +1,8 @@
 //! Schedules in which clusters that share an object store are lost, recovered and copied.
 //!
 //! Each step writes records, does one thing at random, and then compares the running cluster and
-//! the store with a model of every record that was ever uploaded ([`model`]).
+//! the store with a model of every record that was ever uploaded ([`model`]). Half of the schedules
+//! also keep transactions open across the steps ([`transactions`]).
 
 use std::time::Duration;
 
@@ -20,9 +21,12 @@ mod model;
 mod site;
 #[cfg(test)]
 mod tests;
+mod transactions;
 
 use model::Model;
+pub(crate) use site::back_up;
 use site::{BROKERS, Site};
+use transactions::Transactions;
 
 /// The value of `--only` that selects these schedules.
 pub(crate) const NAME: &str = "disaster";
@@ -79,10 +83,15 @@ struct Schedule {
     /// The metadata backups of the running cluster.
     backups: Vec<Backup>,
     model: Model,
+    transactions: Option<Transactions>,
 }
 
 pub(crate) async fn simulate(sim: Sim, world: World) -> Totals {
     let mut this = Schedule::start(&sim, world, None).await;
+    // Not drawn from `seeded`, which would change the schedules of the regression seeds.
+    if sim.seed() % 8 >= 4 {
+        this.transactions = Some(Transactions::start(&this.site, new_topic, sim.seed()).await);
+    }
     match this.seeded.below(10) {
         0..4 => this.configure(false).await,
         4..7 => this.enable_late().await,
@@ -99,21 +108,35 @@ pub(crate) async fn simulate(sim: Sim, world: World) -> Totals {
         this.draw_store_faults();
         let count = 1 + this.seeded.below(30);
         totals.acknowledged += this.model.write(&this.site, &mut this.seeded, count).await;
+        if let Some(transactions) = &mut this.transactions {
+            totals.transactions += u64::from(transactions.advance(&this.site).await);
+        }
         if this.take(step).await {
             *totals.marks.entry((name, "")).or_default() += 1;
         }
         this.objects.set_faults(ObjectFaults::default());
-        this.model.check(&this.site, &this.objects).await;
+        this.check(step == Step::Restore).await;
     }
     this.site.heal();
+    if let Some(transactions) = &mut this.transactions {
+        this.world.sleep(QUIET).await;
+        totals.transactions += u64::from(transactions.end(&this.site).await);
+    }
     this.take(Step::Wait).await;
-    this.model.check(&this.site, &this.objects).await;
+    this.check(false).await;
     this.site.until_tiering_works().await;
     totals
 }
 
 fn changes(configs: &[(&str, &str)]) -> Vec<ConfigChange> {
     configs.iter().map(|(name, value)| ConfigChange::Set((*name).into(), (*value).into())).collect()
+}
+
+/// A topic that stays available, at the cost of records, while either broker is down.
+fn new_topic(name: &str) -> NewTopic {
+    let topic = NewTopic::named(name).partitions(1).replication_factor(BROKERS.len() as i16);
+    let topic = topic.config("min.insync.replicas", "1").config("segment.ms", "500");
+    topic.config("unclean.leader.election.enable", "true")
 }
 
 impl Schedule {
@@ -123,24 +146,28 @@ impl Schedule {
         let site = Site::new(sim, 0, &objects, site_seed.unwrap_or_else(|| seeded.bits()));
         site.start_all();
         let (retired, backups, model) = (Vec::new(), Vec::new(), Model::default());
-        let mut this = Self { world, seeded, objects, site, sites: 1, retired, backups, model };
+        let mut this = Self {
+            world,
+            seeded,
+            objects,
+            site,
+            sites: 1,
+            retired,
+            backups,
+            model,
+            transactions: None,
+        };
         this.create_topics().await;
         this
     }
 
     async fn create_topics(&mut self) {
         let admin = self.site.admin().await;
-        let new = |name| {
-            let topic =
-                NewTopic::named(name).partitions(1).replication_factor(BROKERS.len() as i16);
-            let topic = topic.config("min.insync.replicas", "1").config("segment.ms", "500");
-            topic.config("unclean.leader.election.enable", "true")
-        };
-        let compacted = new(COMPACTED).config("cleanup.policy", "compact");
+        let compacted = new_topic(COMPACTED).config("cleanup.policy", "compact");
         let compacted = compacted.config("min.cleanable.dirty.ratio", "0.01");
         let compacted =
             compacted.config("delete.retention.ms", pick(&mut self.seeded, &["1000", "60000"]));
-        for topic in [new(TIERED).config("retention.bytes", "1000"), compacted] {
+        for topic in [new_topic(TIERED).config("retention.bytes", "1000"), compacted] {
             eventually(&self.world, "a topic is created", async || {
                 admin.create_topic(&topic).await
             })
@@ -148,6 +175,13 @@ impl Schedule {
         }
         // The brokers write their first backups.
         self.world.sleep(Duration::from_secs(3)).await;
+    }
+
+    async fn check(&mut self, is_restored: bool) {
+        self.model.check(&self.site, &self.objects).await;
+        if let Some(transactions) = &self.transactions {
+            transactions.check(&self.site, is_restored).await;
+        }
     }
 
     fn draw_store_faults(&mut self) {
@@ -245,6 +279,13 @@ impl Schedule {
         Site::new(&self.site.sim, self.sites - 1, &self.objects, self.seeded.bits())
     }
 
+    /// Continues on new machines. The stopped ones keep their disks.
+    fn replace_site(&mut self) {
+        let new = self.new_site();
+        self.retired.push(std::mem::replace(&mut self.site, new));
+        self.transactions.iter_mut().for_each(Transactions::lose_coordinator);
+    }
+
     fn draw_backup(&mut self) -> Backup {
         self.backups[self.seeded.below(self.backups.len() as u64) as usize].clone()
     }
@@ -252,8 +293,7 @@ impl Schedule {
     async fn recover(&mut self, has_new_disks: bool) {
         self.site.kill_all();
         if has_new_disks {
-            let new = self.new_site();
-            self.retired.push(std::mem::replace(&mut self.site, new));
+            self.replace_site();
         }
         // Each recovery has a generation of its own only if the clock has reached the next minute.
         self.world.sleep(Duration::from_secs(60)).await;
@@ -270,8 +310,7 @@ impl Schedule {
         let lost =
             eventually(&self.world, "the cluster id", async || lost.describe_cluster().await).await;
         self.site.kill_all();
-        let new = self.new_site();
-        self.retired.push(std::mem::replace(&mut self.site, new));
+        self.replace_site();
         self.site.start_all();
         self.site.until_brokers_serve().await;
         let (cluster, store) = (self.site.connect().await, ObjectStore::simulated(&self.objects));
@@ -282,9 +321,11 @@ impl Schedule {
                 ..RestoreOptions::default()
             };
             let attempt = async || {
-                let report = restore(&cluster, &store, &options, &|_| {})
+                let mut report = restore(&cluster, &store, &options, &|_| {})
                     .await
                     .map_err(|it| it.to_string())?;
+                // The abort markers that a restore appends are not in its report.
+                report.partitions.retain(|it| it.topic != transactions::TOPICS[1]);
                 if report.failed_topics > 0 { Err(format!("{report:?}")) } else { Ok(report) }
             };
             eventually(&self.world, "the restore", attempt).await

@@ -23,6 +23,7 @@ use crate::load::{connect_to, create_topic};
 use crate::machines::{ClusterNode, KAFKA, Machines};
 use crate::{Totals, replicas};
 
+pub(crate) mod standby;
 #[cfg(test)]
 mod tests;
 
@@ -30,6 +31,12 @@ mod tests;
 pub(crate) const NAME: &str = "linking";
 const TOPICS: [&str; 2] = ["plain", "transactional"];
 const SECOND: Duration = Duration::from_secs(1);
+const COMPACTED: &[(&str, &str)] = &[
+    ("cleanup.policy", "compact"),
+    ("segment.ms", "500"),
+    ("delete.retention.ms", "2000"),
+    ("min.cleanable.dirty.ratio", "0.01"),
+];
 
 /// A replica's log start offset, end offset, and batches by base offset.
 type Contents = (i64, i64, BTreeMap<i64, Vec<u8>>);

@@ -95,7 +95,8 @@ struct Options {
     seed: Option<u64>,
     /// Inject only the faults and actions whose name contains this text, such as "disk". With
     /// "disaster", run only the schedules that lose and recover whole clusters. With "linking", run
-    /// only those with two linked clusters, and with "iceberg", those with Iceberg tables.
+    /// only those with two linked clusters, with "standby", those in which one of the two loses its
+    /// metadata, and with "iceberg", those with Iceberg tables.
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     only: String,
     /// Instead of schedules, send this fixed request script to one broker, for instruction counting
@@ -154,6 +155,7 @@ fn main() -> ExitCode {
     let names = FAULTS.iter().map(|it| it.2).chain(ACTIONS.iter().map(|it| it.2)).chain([
         disaster::NAME,
         linking::NAME,
+        linking::standby::STANDBY,
         tables::NAME,
     ]);
     if !names.into_iter().any(|name| name.contains(&options.only)) {

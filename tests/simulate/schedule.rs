@@ -39,6 +39,9 @@ pub(crate) fn run(seed: u64, only: &str) -> Totals {
     if only == linking::NAME {
         return Totals { schedules: 1, ..play(seed, linking::simulate) };
     }
+    if only == linking::standby::STANDBY {
+        return Totals { schedules: 1, ..play(seed, linking::standby::simulate) };
+    }
     if only == tables::NAME {
         return Totals { schedules: 1, ..play(seed, tables::simulate) };
     }
@@ -48,6 +51,9 @@ pub(crate) fn run(seed: u64, only: &str) -> Totals {
     let mut totals = play(seed, |sim, world| simulate_cluster(sim, world, only.to_owned()));
     if only.is_empty() && seed % 8 == 1 {
         totals.add(play(seed, linking::simulate));
+    }
+    if only.is_empty() && seed % 16 == 15 {
+        totals.add(play(seed, linking::standby::simulate));
     }
     if only.is_empty() && seed % 16 == 7 {
         totals.add(play(seed, tables::simulate));

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use client::SourceConnection;
 use inspect::links::Obstacle;
 use metadata::acl::{Acl, Operation, Pattern, Permission, ResourceType};
-use metadata::links::LinkCommand;
+use metadata::links::{LinkCommand, SCHEMAS_TOPIC};
 use metadata::topic_name;
 
 use super::{LinkContext, LinkError, obstacle, send};
@@ -31,13 +31,21 @@ pub(super) async fn sync(
     })
 }
 
-fn names_topic(acl: &Acl) -> bool {
-    acl.resource == ResourceType::Topic && acl.pattern == Pattern::Literal && acl.name != "*"
+/// The topic on whose mirror it depends whether an ACL is copied. The services' resources are
+/// topics whose names begin with a slash, and a denial of one may limit any prefixed ACL.
+fn topic_of(acl: &Acl) -> Option<&str> {
+    match acl.name.as_str() {
+        _ if acl.resource != ResourceType::Topic || acl.pattern != Pattern::Literal => None,
+        "*" => None,
+        name if name.starts_with('/') && acl.entry.permission == Permission::Deny => None,
+        name if name.starts_with("/subjects/") || name == "/registry" => Some(SCHEMAS_TOPIC),
+        name => Some(name),
+    }
 }
 
 async fn wanted(context: &LinkContext, listed: Vec<Acl>) -> Result<BTreeSet<Acl>, LinkError> {
     let LinkContext { shard, name, link, .. } = context;
-    let named = listed.iter().filter(|it| names_topic(it)).map(|it| it.name.clone()).collect();
+    let named = listed.iter().filter_map(topic_of).map(str::to_owned).collect();
     let selected = BTreeSet::from_iter(context.select(named, &link.topics, &link.exclude).await?);
     let (image, mut wanted) = (shard.view.image(), BTreeSet::new());
     let is_linked = |topic: &str| match image.topic_id(topic) {
@@ -47,7 +55,7 @@ async fn wanted(context: &LinkContext, listed: Vec<Acl>) -> Result<BTreeSet<Acl>
     for acl in listed {
         // The source must not be able to make itself an administrator of this cluster.
         let is_wanted = match acl.resource {
-            ResourceType::Topic => !names_topic(&acl) || is_linked(&acl.name),
+            ResourceType::Topic => topic_of(&acl).is_none_or(is_linked),
             ResourceType::Group | ResourceType::TransactionalId => true,
             _ => acl.entry.operation == Operation::IdempotentWrite,
         };
@@ -68,10 +76,14 @@ async fn apply(
         let owners = image.links().owners_of(it);
         (!image.acls().contains(it) || !owners.is_empty() && !owners.contains(name)).then_some(it)
     });
-    // A promoted topic keeps its ACLs when they are deleted on the source.
-    let is_local = |it: &Acl| {
-        names_topic(it)
-            && image.topic_id(&it.name).is_some_and(|id| image.links().read_only(id).is_none())
+    // A promoted topic keeps its ACLs when they are deleted on the source. Another local topic of
+    // that name keeps only the denials.
+    let is_local = |acl: &Acl| {
+        let Some(id) = topic_of(acl).and_then(|it| image.topic_id(it)) else { return false };
+        match image.links().mirror(id).filter(|it| it.link == *name) {
+            Some(mirror) => mirror.state.is_promoted(),
+            None => acl.entry.permission == Permission::Deny,
+        }
     };
     let removed = image.links().acls().map(|(it, owners)| {
         (owners.contains(name) && !wanted.contains(it) && !is_local(it)).then_some(it)

@@ -28,9 +28,9 @@ const INTERVAL: Duration = Duration::from_secs(5);
 const CONCURRENT_GROUPS: usize = 128;
 const CONCURRENT_SHARE_GROUPS: usize = 8;
 /// Share groups cost requests for each partition, so they are copied only this part of the time,
-/// but at least once in [`SHARE_INTERVAL_MAX`].
+/// but at least once in [`INTERVAL_MAX`].
 const SHARE_TIME_DIVISOR: u32 = 10;
-const SHARE_INTERVAL_MAX: Duration = Duration::from_secs(60);
+const INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// The limit on the memory for one broker's share of the source's groups: about 200,000.
 const LISTED_BYTES_MAX: usize = 20 << 20;
 const LISTED_OVERHEAD_BYTES: usize = 64;
@@ -64,9 +64,10 @@ pub(super) async fn run(context: Rc<LinkContext>, kind: GroupType) {
         shard.world.sleep(INTERVAL / 5).await;
         let (began, mut interval) = (shard.world.now(), INTERVAL * 4 / 5);
         let result = sync_type(&context, kind, Pass::Periodic).await;
-        if kind == GroupType::Share && result.is_ok() {
-            interval = (shard.world.now().since(began) * SHARE_TIME_DIVISOR)
-                .clamp(interval, SHARE_INTERVAL_MAX);
+        if result.is_ok() {
+            // On a slow line, the records get at least half of the time.
+            let factor = if kind == GroupType::Share { SHARE_TIME_DIVISOR } else { 1 };
+            interval = (shard.world.now().since(began) * factor).clamp(interval, INTERVAL_MAX);
         }
         note(shard, &context.name, kind.task(), result);
         if kind == GroupType::Share

@@ -4,14 +4,17 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use client::tiering::ObjectReader;
 use client::{ClientError, SourceConnection, SourceMetadata, SourcePartition, TopicView};
 use inspect::links::SyncReport;
 use metadata::config::{canonical, check_topic_configs, topic_key};
 use metadata::image::ConfigMap;
 use metadata::links::{COPIED_CONFIGS, Link, LinkCommand, RETENTION_CONFIGS, SourceTopic};
 use metadata::record::BrokerState;
+use metadata::remote::objects::Namespace;
 use metadata::{Image, topic_name};
-use protocol::{ErrorCode, LeaderEpoch};
+use protocol::mutation::{self, Bug};
+use protocol::{ErrorCode, LeaderEpoch, TopicId};
 
 use super::{LinkContext, LinkError, acls, note, obstacle, send, watch};
 
@@ -138,6 +141,29 @@ fn is_current(image: &Image, link: &str, source: &SourceTopic) -> bool {
     })
 }
 
+/// A new mirror would delete the objects of an earlier one that a recovery or a restore has left
+/// out of the metadata, although they may be the only copy of their records.
+async fn check_store(context: &LinkContext, image: &Image, id: TopicId) -> Result<(), String> {
+    let shard = &context.shard;
+    // The controller rejects a topic that is deleted here, with a more precise reason.
+    let is_known = image.keeps_logs_of(id) || image.remote_logs_of(id).next().is_some();
+    if shard.config.object_storage.is_none() || id.is_zero() || is_known {
+        return Ok(());
+    }
+    for namespace in [Namespace::Tiered, Namespace::Snapshots] {
+        let directory = format!("{}/{id}", namespace.checkpoints());
+        let keys = shard.tiering.checkpoint_keys(&directory).await.map_err(|error| {
+            format!("The object store cannot be searched for an earlier mirror: {error}")
+        })?;
+        if !keys.is_empty() && !mutation::on(Bug::StandbyStoreNotSearched) {
+            return Err("The object store has records of an earlier mirror. Unless you have just \
+                        purged that one, restore it with 'corelog tier restore --topic', and adopt it."
+                .to_owned());
+        }
+    }
+    Ok(())
+}
+
 /// The names of the source's topics that the link's expressions select.
 pub(super) async fn selected(
     context: &LinkContext,
@@ -202,6 +228,12 @@ pub(super) async fn sync(
             {
                 Ok(_) if lacks_acls && image.topic_id(topic).is_none() => {
                     obstacles.push(obstacle(topic, &"Its ACLs must be copied first."));
+                }
+                Ok(described) if image.topic_id(topic).is_none() => {
+                    match check_store(context, &image, described.id).await {
+                        Ok(()) => changed.push(described),
+                        Err(reason) => obstacles.push(obstacle(topic, &reason)),
+                    }
                 }
                 Ok(described) => {
                     changed.extend(Some(described).filter(|it| !is_current(&image, name, it)));

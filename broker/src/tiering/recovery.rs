@@ -238,6 +238,9 @@ async fn load_snapshot(
     else {
         return Ok(None);
     };
+    if snapshot::is_discarded(shard, id, &checkpoint.log) {
+        return Ok(None);
+    }
     let segments = complete_segments(&*shard.tiering, id, &checkpoint.log).await?;
     if segments.len() < checkpoint.log.tail().len() {
         shard.tiering.count(|it| it.damaged_objects += 1);
@@ -296,6 +299,20 @@ async fn trim(shard: &Shard, log: &Log, start: i64) -> Result<(), TieringError> 
     shard.store.durable(shard.store.newest_ticket()).await.map_err(failed)
 }
 
+#[cfg(feature = "mutation")]
+fn abort_transactions(log: &Log) {
+    let (epoch, origin) = (log.last_epoch().unwrap_or_default(), AppendOrigin::Coordinator);
+    let context = AppendContext { epoch, now_ms: 0, origin, max_timestamp: None };
+    for it in log.producers().into_iter().filter(|it| it.transaction_start_offset >= 0) {
+        let ids = protocol::ProducerId::new(it.id).zip(protocol::ProducerEpoch::new(it.epoch));
+        let Some((producer, epoch)) = ids else { continue };
+        let (committed, coordinator_epoch, bumps_epoch) = (false, 0, false);
+        let end =
+            storage::TransactionEnd { producer, epoch, committed, coordinator_epoch, bumps_epoch };
+        let _failed = log.end_transaction(&end, context);
+    }
+}
+
 impl Loading<'_> {
     /// Open transactions stay open, because their transaction coordinator may still commit them.
     /// `corelog tier restore` aborts those of a lost cluster.
@@ -308,6 +325,10 @@ impl Loading<'_> {
             .await
             .map_err(failed)?;
         self.copy(segments).await?;
+        #[cfg(feature = "mutation")]
+        if protocol::mutation::on(protocol::mutation::Bug::LoadedTransactionsAborted) {
+            abort_transactions(log);
+        }
         // A follower with an older log may have records whose tombstones the snapshot lacks.
         let end = log.log_end_offset();
         let removal = if had_records { end } else { Offset::ZERO };

@@ -13,6 +13,8 @@ use std::time::Duration;
 use client::tiering::{ObjectReader, ReadError, complete_segments};
 use metadata::remote::objects::{Namespace, ObjectKey};
 use metadata::remote::{RemoteLog, SegmentName};
+use protocol::mutation::{self, Bug};
+use protocol::{LeaderEpoch, TopicPartition};
 use runtime::{Nanos, TaskClass};
 use storage::Log;
 
@@ -109,7 +111,8 @@ pub(super) fn start_if_due(
     limits: &Rc<Limits>,
 ) {
     // An empty log, as on a replaced disk, must not replace a snapshot.
-    if !applies_to(partition) || committed(partition) == 0 || !partition.is_current() {
+    let is_empty = || committed(partition) == 0 && truncation_epoch(shard, partition.id).is_none();
+    if !applies_to(partition) || is_empty() || !partition.is_current() {
         return;
     }
     let state =
@@ -156,6 +159,17 @@ pub(super) fn start_if_due(
         }
         state.is_running.set(false);
     });
+}
+
+fn truncation_epoch(shard: &Shard, id: TopicPartition) -> Option<LeaderEpoch> {
+    Some(shard.view.image().links().partition(id)?.truncation?.epoch)
+}
+
+/// Whether a snapshot is from before a mirror was copied again. The new copy has the same leader
+/// epochs, but may lack records of the snapshot, and the tombstones for them.
+pub(super) fn is_discarded(shard: &Shard, id: TopicPartition, snapshot: &RemoteLog) -> bool {
+    let truncated = truncation_epoch(shard, id).filter(|_| !mutation::on(Bug::StandbySnapshotKept));
+    snapshot.tail().first().is_some_and(|it| Some(it.name.leader_epoch) < truncated)
 }
 
 /// Whether the snapshot's records are a prefix of the log's.
@@ -219,8 +233,14 @@ async fn write(
     };
     let start = log.log_start_offset().get();
     let is_complete = latest.next() >= committed(partition) && latest.start() >= start;
-    let is_replaced =
-        !is_prefix(&latest, log) || is_outgrown(&latest, log.size_bytes(), shard.world.wall_ms());
+    let is_discarded = is_discarded(shard, id, &latest);
+    if committed(partition) == 0 && !is_discarded {
+        state.latest.replace(Some(latest));
+        return Ok(());
+    }
+    let is_replaced = is_discarded
+        || !is_prefix(&latest, log)
+        || is_outgrown(&latest, log.size_bytes(), shard.world.wall_ms());
     if is_complete
         && !is_replaced
         && digest == Some(checkpoint::current(shard, id, &latest)?.digest(NAMESPACE))

@@ -345,6 +345,15 @@ async fn resync(admin: &Admin, args: &ResyncArgs, out: &mut dyn Write) -> Result
             lines.extend(it.diverged_from.filter(|it| *it > from).map(|first| {
                 format!("  of these, the source lacks {}", text::offsets(first, it.end_offset))
             }));
+            if it.state == PartitionState::Diverged && it.diverged_from.is_none_or(|it| it <= from)
+            {
+                let beyond = it.source_end_offset.filter(|end| *end < it.end_offset);
+                let beyond = beyond.map(|end| {
+                    format!(", and it lacks {}", text::offsets(end.max(from), it.end_offset))
+                });
+                let beyond = beyond.unwrap_or_default();
+                lines.push(format!("  any of these may differ on the source{beyond}"));
+            }
             discarded.push(json!({ "topic": topic.name, "partition": it.partition, "from_offset": from, "diverged_from": it.diverged_from, "end_offset": it.end_offset }));
         }
         topics.push(topic.name.clone());

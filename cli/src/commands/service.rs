@@ -138,7 +138,7 @@ pub(crate) fn run_iceberg(args: &IcebergArgs) -> Result<(), CliError> {
             listener.socket.local_addr().map_err(CliError::Runtime)?
         ),
         catalog_url: listener.url.clone(),
-        memory_bytes: resources::services_memory(memory, &ResourceLimits::of_this_process())?,
+        memory_bytes: resources::services_memory(memory, true, &ResourceLimits::of_this_process())?,
         is_dev: false,
     };
     standalone::serve("iceberg", listener, io, || settings.start(folder, io, None))

@@ -136,7 +136,8 @@ impl ServeArgs {
         let otlp = self.otlp(sections.otlp.as_ref(), broker)?;
         let memory = sections.memory.as_deref().map(parse_size).transpose().map_err(usage)?;
         let allowance = ResourceLimits::of_this_process();
-        let memory_bytes = resources::services_memory(memory, &allowance)?;
+        let memory_bytes =
+            resources::services_memory(memory, broker.object_storage.is_some(), &allowance)?;
         if memory.is_some_and(|it| it > allowance.memory_bytes.saturating_sub(broker.memory_bytes))
         {
             tracing::warn!("memory and services-memory exceed the available memory; lower them");

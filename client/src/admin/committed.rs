@@ -95,12 +95,14 @@ impl Admin {
                 ),
                 (ErrorCode::OffsetOutOfRange, ..) => CommittedRead::OutOfRange,
                 (code, ..) => {
-                    let message = format!(
-                        "cannot read {}:{}: {}",
-                        topic.name(),
-                        part.partition,
-                        code.about()
-                    );
+                    let cause = match code {
+                        ErrorCode::KafkaStorageError => {
+                            "a disk or the object store has failed; see 'corelog cluster health'"
+                        }
+                        code => code.about(),
+                    };
+                    let message =
+                        format!("cannot read {}:{}: {cause}", topic.name(), part.partition);
                     CommittedRead::Failed(ClientError::Rejected { code, message: Some(message) })
                 }
             }

@@ -1,6 +1,6 @@
 //! Cluster links: their state across all brokers, and the steps of a promotion.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use inspect::links::{
@@ -187,7 +187,8 @@ impl Admin {
     ///
     /// # Errors
     /// `INVALID_REQUEST`, with nothing changed, if a mirror is stopped, far behind or cannot be
-    /// copied. `REQUEST_TIMED_OUT` if the mirrors were not complete in time. They then keep
+    /// copied, or has an open transaction of this cluster.
+    /// `REQUEST_TIMED_OUT` if the mirrors were not complete in time. They then keep
     /// copying, and their producers keep waiting, until [`LinkAction::CancelPromotion`].
     pub async fn promote(
         &self,
@@ -201,6 +202,9 @@ impl Admin {
             let stored = self.on_all_brokers(name, LinkAction::StoreProgress, STATUS_TIMEOUT);
             let (_optional, before) =
                 futures_lite::future::zip(stored, self.link(name, topics)).await;
+            if let Ok(link) = &before {
+                self.check_own_transactions(link).await?;
+            }
             self.alter_link(name, LinkAction::FinishPromotion(topics.clone(), None)).await?;
             before.unwrap_or_default().obstacles
         } else {
@@ -232,6 +236,47 @@ impl Admin {
             }
             world.sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// After a quorum recovery has lost a promotion, transactions of this cluster can be open in
+    /// its mirrors. A promotion would abort their records there, and they would commit the others.
+    async fn check_own_transactions(&self, link: &LinkStatus) -> Result<(), ClientError> {
+        let idle = unpromoted(link).filter(|it| {
+            ![PartitionState::Mirroring, PartitionState::Draining].contains(&it.1.state)
+        });
+        let mut idle = idle.peekable();
+        if idle.peek().is_none() {
+            return Ok(());
+        }
+        let idle = BTreeSet::from_iter(idle.map(|it| it.0));
+        let find = async {
+            for listing in self.list_transactions().await? {
+                if !["Ongoing", "PrepareCommit"].contains(&listing.state.as_str()) {
+                    continue;
+                }
+                let view = self.describe_transaction(&listing.id).await?;
+                for (topic, _) in view.partitions.iter().filter(|it| idle.contains(&*it.0)) {
+                    let open = self.open_transactions(topic).await?;
+                    if open
+                        .iter()
+                        .any(|it| it.producer_id == listing.producer_id && view.may_include(it))
+                    {
+                        return Ok(Some((listing.id, topic.clone())));
+                    }
+                }
+            }
+            Ok::<_, ClientError>(None)
+        };
+        // A failover must not depend on the transaction coordinators.
+        let Ok(Ok(Some((id, topic)))) = self.cluster.world().timeout(STATUS_TIMEOUT, find).await
+        else {
+            return Ok(());
+        };
+        let message = format!(
+            "the transaction '{id}' of this cluster has records in the mirror {topic}; let it end, \
+             or abort it with 'corelog transaction abort'"
+        );
+        Err(ClientError::Rejected { code: ErrorCode::InvalidRequest, message: Some(message) })
     }
 
     /// Once clients have moved, they fail if the promotion does not finish soon.
@@ -336,7 +381,7 @@ impl Admin {
     ) -> Result<Vec<Obstacle>, ClientError> {
         let results =
             self.inspect_all(&AlterLink { name: name.to_owned(), action }, timeout).await?;
-        let mut obstacles = std::collections::BTreeSet::new();
+        let mut obstacles = BTreeSet::new();
         for (_, report) in results {
             obstacles.extend(report?.obstacles);
         }

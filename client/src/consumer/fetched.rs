@@ -6,7 +6,9 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use protocol::batch::builder::ControlMarker;
-use protocol::batch::compress::{Compression, DECOMPRESSED_BYTES_MAX, decompress};
+use protocol::batch::compress::{
+    Compression, DECOMPRESSED_BYTES_MAX, DecompressError, decompress, decompress_in_little_memory,
+};
 use protocol::batch::records::{Headers, Records};
 use protocol::batch::{BatchHeader, CheckedBatch, HEADER_BYTES, RawBatch};
 
@@ -118,6 +120,7 @@ pub struct CommittedBatches {
     empty: Fetched,
     rest: Bytes,
     filter: AbortedFilter,
+    bytes_max: usize,
 }
 
 /// An item of [`CommittedBatches`].
@@ -125,6 +128,8 @@ pub struct CommittedBatch {
     /// The committed records; none for a marker or an aborted transaction. If the producer has sent
     /// an invalid batch: the reason, and the batch.
     pub records: Result<Fetched, (String, Bytes)>,
+    /// Whether `records` failed only because of [`CommittedBatches::set_bytes_max`].
+    pub is_too_large: bool,
     /// The position after the batch.
     pub next: LogPosition,
     /// Whether offsets are missing between the previous position and `next`.
@@ -141,7 +146,17 @@ impl CommittedBatches {
         part: crate::call::FetchedPart,
     ) -> Self {
         let empty = Fetched { topic, partition, batches: Vec::new(), from };
-        Self { empty, rest: part.records, filter: AbortedFilter::new(&part.aborted) }
+        Self {
+            empty,
+            rest: part.records,
+            filter: AbortedFilter::new(&part.aborted),
+            bytes_max: DECOMPRESSED_BYTES_MAX,
+        }
+    }
+
+    /// Lowers the limit on the decompressed size of a batch, in bytes.
+    pub fn set_bytes_max(&mut self, bytes_max: usize) {
+        self.bytes_max = bytes_max.min(DECOMPRESSED_BYTES_MAX);
     }
 
     fn try_next(&mut self) -> Result<Option<CommittedBatch>, String> {
@@ -157,19 +172,25 @@ impl CommittedBatches {
             if next.offset <= from {
                 continue;
             }
-            let records = match (!is_hidden)
-                .then(|| unpack(bytes.clone(), &batch, DECOMPRESSED_BYTES_MAX))
-                .transpose()
-            {
-                Ok(unpacked) => {
-                    Ok(Fetched { batches: Vec::from_iter(unpacked), ..self.empty.clone() })
-                }
-                Err(reason) => Err((reason, bytes.clone())),
+            let mut is_too_large = false;
+            let decompress = |codec, input: &[u8]| {
+                decompress_in_little_memory(codec, input, self.bytes_max).inspect_err(|error| {
+                    is_too_large = matches!(error, DecompressError::TooLarge { .. })
+                        && self.bytes_max < DECOMPRESSED_BYTES_MAX;
+                })
             };
+            let records =
+                match (!is_hidden).then(|| unpack(bytes.clone(), &batch, decompress)).transpose() {
+                    Ok(unpacked) => {
+                        Ok(Fetched { batches: Vec::from_iter(unpacked), ..self.empty.clone() })
+                    }
+                    Err(reason) => Err((reason, bytes.clone())),
+                };
             self.empty.from = next.offset;
             let has_holes = base > from || batch.record_count() < batch.offset_count();
             return Ok(Some(CommittedBatch {
                 records,
+                is_too_large,
                 next,
                 has_holes,
                 skipped_to: (base > from).then_some(base),
@@ -230,7 +251,9 @@ pub(crate) fn parse(
         if filter.is_aborted(&checked) || end <= from || checked.is_control() {
             continue;
         }
-        let unpacked = unpack(records.slice_ref(first), &checked, UNPACKED_BYTES_MAX)?;
+        let unpacked = unpack(records.slice_ref(first), &checked, |codec, input| {
+            decompress(codec, input, UNPACKED_BYTES_MAX)
+        })?;
         bytes += unpacked.batch.len() + unpacked.records.len();
         batches.push(unpacked);
     }
@@ -330,14 +353,12 @@ fn whole_batch_bytes(bytes: &[u8]) -> Result<Option<usize>, String> {
 fn unpack(
     batch: Bytes,
     checked: &CheckedBatch<'_>,
-    bytes_max: usize,
+    decompress: impl FnOnce(Compression, &[u8]) -> Result<Vec<u8>, DecompressError>,
 ) -> Result<DecompressedBatch, String> {
     let compressed = batch.slice(HEADER_BYTES..);
     let records = match checked.compression() {
         Compression::None => compressed,
-        codec => {
-            decompress(codec, &compressed, bytes_max).map_err(|error| error.to_string())?.into()
-        }
+        codec => decompress(codec, &compressed).map_err(|error| error.to_string())?.into(),
     };
     // Validate all records now, so that iterating over them later cannot fail.
     for record in Records::new(checked.header(), &records) {

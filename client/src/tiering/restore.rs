@@ -94,6 +94,8 @@ pub struct RestoredOffsets {
     pub offsets: Range<i64>,
     /// The offsets that the lost cluster is known to have had and that are not restored.
     pub missing: Vec<Range<i64>>,
+    /// Whether a backup has the partition's end offset. Otherwise more may be missing.
+    pub is_end_known: bool,
 }
 
 /// Why a restore could not be done. It can be repeated.

@@ -178,7 +178,8 @@ impl Draft<'_> {
             (Some(topic), None) => self.check_adoption(topic, source, adopt).map(|()| topic.id)?,
             (None, _) => self.id_of_new_mirror(name, source)?,
         };
-        let mut mirror = known.clone().unwrap_or_else(|| Mirror::new(name, link, self.now_ms));
+        let mut mirror =
+            known.clone().unwrap_or_else(|| Mirror::new(&source.name, name, link, self.now_ms));
         mirror.source_id = source.id;
         let before = local.as_ref().map(|it| it.configs.clone()).unwrap_or_default();
         let mut configs = before.clone();
@@ -191,8 +192,7 @@ impl Draft<'_> {
             let is_compacted =
                 configs.get("cleanup.policy").is_some_and(|it| it.contains("compact"));
             configs.extend(
-                link.configs
-                    .clone()
+                link.configs_for(&source.name)
                     .into_iter()
                     .filter(|it| !is_compacted || !it.0.starts_with("remote.")),
             );

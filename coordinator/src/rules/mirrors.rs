@@ -5,13 +5,15 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use metadata::control::DeleteTopic;
+use metadata::image::ConfigMap;
 use metadata::links::{
     EPOCH_MARGIN, Link, LinkRecord, Mirror, MirrorEvent, MirrorPartition, MirrorState, Progress,
     Promotion, Rewind, SOURCE_EPOCH_MAX, Stop, Truncation,
 };
 use metadata::recovery::awaits_log_ends;
 use metadata::{Record, Topic};
-use protocol::{ErrorCode, LeaderEpoch, TopicPartition};
+use protocol::mutation::{self, Bug};
+use protocol::{ErrorCode, LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
 
 use super::brokers::clock_epoch;
 use super::tiering::invalid;
@@ -79,6 +81,44 @@ impl Draft<'_> {
                 ..self.mirror_partition(id)
             };
             self.set_mirror_partition(id, state, next(partition.leader_epoch));
+        }
+    }
+
+    /// Makes the partitions that a recovery adds to a mirror part of it. Their records are compared
+    /// with the source's as after an adoption.
+    pub(super) fn restore_mirror_partitions(
+        &mut self,
+        topic: TopicId,
+        added: impl Iterator<Item = PartitionIndex>,
+    ) {
+        let Some(since_ms) = self.image.links().read_only(topic).map(|it| it.since_ms) else {
+            return;
+        };
+        let progress = Progress { caught_up_ms: since_ms, ..Progress::default() };
+        let state = MirrorPartition { is_adopted: true, progress, ..MirrorPartition::default() };
+        for index in added.filter(|_| !mutation::on(Bug::StandbyPartitionNotMirrored)) {
+            let id = TopicPartition { topic, index };
+            self.add_link_record(LinkRecord::Partition(id, Box::new(state.clone())));
+        }
+    }
+
+    /// Keeps a link from lowering a retention that a recovery is about to set in `configs`.
+    pub(super) fn override_longer_retention(&mut self, id: TopicId, configs: &ConfigMap) {
+        let Some((known, topic)) = self.image.links().read_only(id).zip(self.image.topic(id))
+        else {
+            return;
+        };
+        let limit = |configs: &ConfigMap, key: &str| {
+            Some(configs.get(key)?.parse::<i64>().ok()?.cast_unsigned())
+        };
+        let mut mirror = known.clone();
+        for key in ["retention.bytes", "retention.ms"] {
+            if limit(configs, key) > limit(&topic.configs, key) && !mirror.is_overridden(key) {
+                mirror.overrides.push(key.to_owned());
+            }
+        }
+        if mirror != *known {
+            self.add_link_record(LinkRecord::Mirror(id, mirror));
         }
     }
 

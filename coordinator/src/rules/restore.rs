@@ -59,6 +59,7 @@ impl Draft<'_> {
         let (configs, assignments) = (self.restored_configs(topic)?, self.assign_missing(topic)?);
         // The checkpoints show that the lost metadata had this level, so every node supports it.
         self.set_feature(FORMATS, self.image.formats().max(REMOTE_MANIFESTS));
+        self.override_longer_retention(topic.id, &configs);
         self.set_configs(topic.id, configs);
         self.raise_waiting_epochs(topic);
         self.restore_partitions(topic, assignments, now_ms);
@@ -165,6 +166,7 @@ impl Draft<'_> {
                 self.add_record(Record::RecoveryPending { partition, source });
             }
         }
+        self.restore_mirror_partitions(topic.id, added().take(replicas.len()).map(|it| it.0));
         let created = self.records.len();
         self.create_partitions(topic.id, first, replicas);
         let partitions =

@@ -194,6 +194,36 @@ pub fn decompress(
     Ok(output)
 }
 
+/// Like [`decompress`], but needs no more than 8 MiB besides the output, whatever window a zstd
+/// frame declares.
+///
+/// # Errors
+/// As for [`decompress`].
+pub fn decompress_in_little_memory(
+    codec: Compression,
+    input: &[u8],
+    limit_bytes: usize,
+) -> Result<Vec<u8>, DecompressError> {
+    const WINDOW_LOG: u32 = 23;
+    if codec != Compression::Zstd {
+        return decompress(codec, input, limit_bytes);
+    }
+    let mut output = Vec::new();
+    match zstd(input, (limit_bytes, WINDOW_LOG), &mut output) {
+        // In a single pass, the output serves as the window.
+        Err(DecompressError::Unsupported(_)) => {
+            drop(output);
+            ::zstd::bulk::decompress(input, limit_bytes).map_err(|error| {
+                match error.to_string().contains("buffer is too small") {
+                    true => DecompressError::TooLarge { limit_bytes },
+                    false => DecompressError::Corrupt("zstd frame"),
+                }
+            })
+        }
+        result => result.map(|()| output),
+    }
+}
+
 /// Like [`decompress`], but writes to a reusable buffer, which is cleared first.
 ///
 /// # Errors
@@ -216,7 +246,7 @@ pub fn decompress_into(
         Compression::Gzip => gzip(input, limit_bytes, output),
         Compression::Snappy => snappy::decompress(input, limit_bytes, output),
         Compression::Lz4 => lz4::decompress(input, limit_bytes, output),
-        Compression::Zstd => zstd(input, limit_bytes, output),
+        Compression::Zstd => zstd(input, (limit_bytes, ZSTD_WINDOW_LOG_MAX), output),
     }
 }
 
@@ -307,13 +337,17 @@ fn gzip(input: &[u8], limit_bytes: usize, output: &mut Vec<u8>) -> Result<(), De
     })
 }
 
-fn zstd(input: &[u8], limit_bytes: usize, output: &mut Vec<u8>) -> Result<(), DecompressError> {
+fn zstd(
+    input: &[u8],
+    (limit_bytes, window_log): (usize, u32),
+    output: &mut Vec<u8>,
+) -> Result<(), DecompressError> {
     if input.is_empty() {
         return Err(DecompressError::Truncated);
     }
     let internal = |_error| DecompressError::Corrupt("zstd decoder");
     let mut decoder = zstd::Decoder::with_buffer(input).map_err(internal)?;
-    decoder.window_log_max(ZSTD_WINDOW_LOG_MAX).map_err(internal)?;
+    decoder.window_log_max(window_log).map_err(internal)?;
     read_bounded(decoder, limit_bytes, output, |error| {
         // The zstd library exposes its errors only as text.
         if error.to_string().contains("too much memory") {

@@ -167,13 +167,23 @@ impl Catalog {
             table.topic.clone(),
             self.lookups.acquire(permissions.limit_key().to_owned(), 1).await,
         );
+        let id = table.id;
         let found = self.context.bridge.run(async move |session| {
             let _permit = permit;
-            Admin::new(&session.cluster().await?).describe_topic(&name).await.map(|it| it.id())
+            let admin = Admin::new(&session.cluster().await?);
+            match admin.describe_topic(&name).await {
+                Ok(topic) if topic.id() == id => Ok(Some(name)),
+                // The topic may have been restored under another name.
+                Ok(_) | Err(ClientError::NoSuchTopic(_)) => {
+                    let all = admin.describe_all_topics().await?;
+                    Ok(all.iter().find(|it| it.id() == id).map(|it| it.name().to_owned()))
+                }
+                Err(error) => Err(error),
+            }
         });
         match found.await? {
-            Ok(id) if id == table.id => permissions.require(Operation::Read, &table.topic),
-            Ok(_) | Err(ClientError::NoSuchTopic(_)) => {
+            Ok(Some(name)) => permissions.require(Operation::Read, &name),
+            Ok(None) => {
                 let own = format!("/iceberg/{}/{}", table.topic, table.id);
                 match [&table.topic, &own].map(|it| permissions.decide(Operation::Read, it)) {
                     [Some(AclDecision::Denied(_)), _] => {

@@ -62,6 +62,13 @@ pub(crate) struct Prepared<'a> {
     pub(crate) body: Converted<Option<(Rc<BoundReader>, &'a [u8])>>,
 }
 
+impl Prepared<'_> {
+    /// See [`RecordReader::json_bytes`].
+    pub(crate) fn json_bytes(&self) -> usize {
+        self.body.iter().flatten().map(|(bound, body)| bound.reader.json_bytes(body)).sum()
+    }
+}
+
 pub(crate) struct Converter {
     /// The subject of the topic's current name, followed by those of its former names.
     subjects: Vec<Subject>,

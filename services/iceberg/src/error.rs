@@ -16,7 +16,8 @@ pub enum Error {
     Store(#[from] ObjectError),
     /// The object with this key does not exist.
     #[error(
-        "the object {0} is missing; check the URL or mount of the store, or put the object back"
+        "the object {0} is missing; check the URL or mount of the store, put the object back, or \
+         build the table again with 'corelog table drop'"
     )]
     Missing(String),
     /// The object with this key is not as it was written.

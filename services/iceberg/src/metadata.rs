@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::manifest::DataFile;
 use crate::objects::FileName;
-use crate::schema::{KAFKA_COLUMNS, TableSchema};
+use crate::schema::{Column, KAFKA_COLUMNS, TableSchema};
 
 const SNAPSHOTS_MAX: usize = 100;
 /// How long a snapshot outlasts its replacement. Otherwise an idle table would keep removed rows
@@ -17,6 +17,8 @@ const SNAPSHOTS_MAX: usize = 100;
 const SNAPSHOT_AGE_MS_MAX: i64 = 86_400_000;
 /// Older snapshots expire early if they would need more schemas than this.
 const SCHEMAS_MAX: usize = 8;
+/// The memory of a snapshot, which is mostly its summary.
+const SNAPSHOT_BYTES: usize = 2 << 10;
 const GAPS_KEPT: usize = 100;
 const EPOCHS_KEPT: usize = 3;
 
@@ -62,6 +64,9 @@ pub(crate) struct Offsets {
     /// The table has all records that were committed before this time, in Unix milliseconds. Until
     /// it has caught up once, this is the time of its creation.
     pub(crate) complete_ms: i64,
+    /// See [`inspect::tables::TableTopic::copies`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) copies: Vec<i32>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -198,6 +203,13 @@ impl TableMetadata {
             gaps: self.properties.gap_count,
             last_gap: self.properties.gaps.last().cloned(),
         }
+    }
+
+    /// An estimate of its memory, in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.schemas.values().map(String::len).sum::<usize>()
+            + self.properties.schema.columns.iter().map(Column::memory_bytes).sum::<usize>()
+            + self.snapshots.len() * SNAPSHOT_BYTES
     }
 
     /// Begins the next version. Readers reject times that go backwards.

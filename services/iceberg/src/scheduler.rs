@@ -44,7 +44,8 @@ pub struct WriterConfig {
     pub catalog_url: String,
     /// For topics without `iceberg.commit.interval.ms`.
     pub commit_interval: Duration,
-    /// The memory of the process, in bytes. The keys of upsert tables may take a quarter.
+    /// The memory of the process, in bytes. The keys of upsert tables may take a quarter, and the
+    /// metadata of the open tables less than an eighth.
     pub memory_bytes: u64,
     /// The size at which a data file is closed, in bytes. A worker needs about three times as much.
     pub file_bytes: u64,
@@ -53,6 +54,22 @@ pub struct WriterConfig {
 impl WriterConfig {
     pub(crate) const fn keys_max(&self) -> u64 {
         self.memory_bytes / 4 / KEY_BYTES
+    }
+
+    /// The process needs about 128 MiB before it opens a table.
+    const fn tables_bytes_max(&self) -> u64 {
+        let free = self.memory_bytes.saturating_sub(128 << 20);
+        if free < 64 << 20 { 8 << 20 } else { free / 8 }
+    }
+
+    /// A batch is decompressed as a whole.
+    pub(crate) const fn batch_bytes_max(&self) -> u64 {
+        self.memory_bytes / 16
+    }
+
+    /// A JSON value is parsed into a tree, which can be 30 times as large.
+    pub(crate) const fn json_bytes_max(&self) -> u64 {
+        self.memory_bytes / 256
     }
 
     /// Each worker can hold several copies of a record.
@@ -90,6 +107,8 @@ struct Job {
     state: Option<Box<JobState>>,
     lag: u64,
     complete_ms: i64,
+    /// The memory of its open table after the last turn, in bytes.
+    table_bytes: u64,
 }
 
 #[derive(Default)]
@@ -357,10 +376,18 @@ impl Scheduler {
             };
             if let Some(job) = self.jobs.borrow_mut().get_mut(&id) {
                 job.complete_ms = state.table.as_ref().map_or(job.complete_ms, Table::complete_ms);
+                job.table_bytes = state.table.as_ref().map_or(0, Table::memory_bytes);
                 job.due = if job.topic == topic { due } else { world.now() };
                 (job.lag, job.state) = (state.lag, Some(state));
             }
         }
+    }
+
+    /// A large table is closed first, and leaves memory for the smaller ones.
+    fn has_memory_for(&self, id: TopicId, table: &Table) -> bool {
+        let jobs = self.jobs.borrow();
+        let used: u64 = jobs.iter().filter(|it| *it.0 != id).map(|it| it.1.table_bytes).sum();
+        used + 2 * table.memory_bytes() <= self.writer.config.tables_bytes_max()
     }
 
     /// Gives a table one turn. Returns the time from its start to the next one.
@@ -383,6 +410,7 @@ impl Scheduler {
                     state.checked = Some(entry);
                 }
                 Some(entry) if entry.phase == Phase::Dropping && writer.may_delete.get() => {
+                    state.sweeper = Sweeper::default();
                     delete_dropped(writer, id, &entry).await?;
                 }
                 Some(entry)
@@ -419,6 +447,9 @@ impl Scheduler {
             return Ok(DISCOVERY_INTERVAL);
         }
         table.compact().await?;
+        if !self.has_memory_for(id, &table) {
+            return Err(Error::Memory("keeping this table open, which makes it slow"));
+        }
         let mut pause =
             topic.commit_interval_ms.map_or(writer.config.commit_interval, Duration::from_millis);
         state.failures = if progress.error.is_some() { state.failures + 1 } else { 0 };

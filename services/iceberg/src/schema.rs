@@ -46,6 +46,15 @@ pub(crate) struct Column {
     pub(crate) children: Vec<Column>,
 }
 
+impl Column {
+    /// An estimate of its memory with its children, in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let names = self.identities.iter().chain([&self.name]);
+        let names: usize = names.map(|it| it.len() + 2 * size_of::<String>()).sum();
+        2 * size_of::<Self>() + names + self.children.iter().map(Self::memory_bytes).sum::<usize>()
+    }
+}
+
 /// For each of some sibling columns, the index of its field and the binding of its children. It
 /// stays valid when the table evolves, because columns are only appended.
 #[derive(Debug, Default)]

@@ -59,6 +59,9 @@ pub(crate) struct Table {
     hint: Option<FileName>,
     /// Since when the topic lacks a partition or a leader epoch that the table has.
     regressed_at: Option<Nanos>,
+    /// For the partitions of a mirror that have an unknown schema id: an end offset, and when it
+    /// was read.
+    unknown_ids: BTreeMap<i32, (i64, Nanos)>,
 }
 
 pub(crate) fn metadata_name(entry: &TableEntry) -> Option<FileName> {
@@ -139,6 +142,7 @@ impl Table {
                 let offsets = Offsets {
                     topic_id: id.to_string(),
                     partitions,
+                    copies: topic.copies.clone(),
                     complete_ms: world.wall_ms(),
                     ..Offsets::default()
                 };
@@ -170,6 +174,7 @@ impl Table {
             unmergeable: BTreeMap::new(),
             hint,
             regressed_at: None,
+            unknown_ids: BTreeMap::new(),
         };
         if let Phase::Resuming(ends) = &table.entry.phase {
             let offsets = &mut table.metadata.properties.offsets;
@@ -276,6 +281,15 @@ impl Table {
         let manifest = self.write_manifest(Content::Data, &moved, &[]).await?;
         self.files.older.extend(manifest);
         Ok(())
+    }
+
+    /// An estimate of the memory that it holds between its turns, without its keys, in bytes.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        let files = self.files.recent.iter().chain(&self.files.deletes);
+        let stats = files.flat_map(|it| &it.stats).map(|it| {
+            size_of_val(it) + it.bounds.iter().flatten().map(Vec::capacity).sum::<usize>()
+        });
+        (self.metadata.memory_bytes() + stats.sum::<usize>()) as u64
     }
 
     /// Commits `changes` together with the properties as they are in memory.

@@ -223,6 +223,12 @@ impl RecordReader {
         }
     }
 
+    /// The bytes of JSON text that [`Self::read`] would parse into a tree.
+    pub fn json_bytes(&self, body: &[u8]) -> usize {
+        let is_parsed = matches!(self.format, Format::Json) && body.len() <= MAX_PAYLOAD_BYTES;
+        if is_parsed { body.len() } else { 0 }
+    }
+
     /// Returns one value for each of [`Self::fields`]. `body` has no schema id and no indexes.
     ///
     /// # Errors

@@ -29,7 +29,7 @@ const VALUE_BYTES: usize = 300;
 const KEYS: u64 = 6;
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-type Failure = Box<dyn std::error::Error>;
+pub(super) type Failure = Box<dyn std::error::Error>;
 /// By offset: a record's key, and the number that identifies its value unless it is a tombstone.
 type Records = BTreeMap<i64, (u8, Option<u64>)>;
 
@@ -223,8 +223,10 @@ impl Model {
             for partition in &topic.partitions {
                 let leader = partition.leader.ok_or("no leader")?;
                 let report = admin.inspect(leader, &TieringQuery::default()).await?;
-                let status =
-                    report.partitions.into_iter().find(|it| it.partition == partition.index);
+                let status = report
+                    .partitions
+                    .into_iter()
+                    .find(|it| (&*it.topic, it.partition) == (TIERED, partition.index));
                 let found = read(&admin, &topic, partition.index).await?;
                 let epoch_ends = epoch_ends(site, leader, partition.index, &found).await?;
                 all.push((status, found, epoch_ends));

@@ -31,6 +31,13 @@ pub(crate) struct Site {
     failed: Cell<Option<(u8, bool)>>,
 }
 
+/// Takes a metadata backup from `broker`, on whose machine `admin` must run.
+pub(crate) async fn back_up(world: &World, admin: &Admin, broker: i32) -> Backup {
+    let query = async || admin.inspect(broker, &BackupQuery::default()).await;
+    let file = eventually(world, "a backup", query).await.file;
+    Backup::decode(&security::base64::decode(&file).expect("it is base64")).expect("it is intact")
+}
+
 impl Site {
     /// Creates the machines with no node running yet.
     pub(crate) fn new(sim: &Sim, number: u8, objects: &SimObjects, seed: u64) -> Self {
@@ -69,6 +76,7 @@ impl Site {
             ("log.retention.check.interval.ms", retention_interval),
             ("log.cleaner.backoff.ms", "500"),
             ("remote.log.snapshot.interval.ms", "2000"),
+            ("transaction.state.log.min.isr", "1"),
         ];
         config.kafka_settings.extend(settings.map(|(name, value)| (name.into(), value.into())));
         config
@@ -172,10 +180,7 @@ impl Site {
         let admin = Admin::new(
             &connect_to(&self.sim.world(self.machine(broker)), self.client_config()).await,
         );
-        let query = async || admin.inspect(broker.into(), &BackupQuery::default()).await;
-        let file = eventually(&self.world, "a backup", query).await.file;
-        Backup::decode(&security::base64::decode(&file).expect("it is base64"))
-            .expect("it is intact")
+        back_up(&self.world, &admin, broker.into()).await
     }
 
     /// Replaces the stopped coordinator's disk, and recovers it from `backup`.

@@ -503,13 +503,6 @@ fn records_without_acknowledgements_wait_for_a_promotion() {
     }
 }
 
-const COMPACTED: &[(&str, &str)] = &[
-    ("cleanup.policy", "compact"),
-    ("segment.ms", "500"),
-    ("delete.retention.ms", "2000"),
-    ("min.cleanable.dirty.ratio", "0.01"),
-];
-
 #[test]
 fn a_mirror_with_outdated_configs_compacts_nothing_that_the_source_keeps() {
     for (key, value) in [("cleanup.policy", "delete"), ("min.compaction.lag.ms", "3600000")] {

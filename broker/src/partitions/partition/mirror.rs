@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use inspect::links::Obstacle;
 use metadata::config::TopicConfig;
-use metadata::links::{Mirror, MirrorEvent, MirrorState, Promotion};
+use metadata::links::{Mirror, MirrorEvent, MirrorState, Promotion, SCHEMAS_TOPIC};
+use metadata::recovery::epoch_before_recovery;
 use protocol::mutation::{self, Bug};
 use protocol::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use runtime::sync::{Notify, Semaphore};
@@ -124,7 +125,7 @@ impl Partition {
         self.mirror().is_some() && self.config().cleanup.compact && {
             let image = shard.view.image();
             image.links().is_promoting(self.id.topic)
-                && image.topic_id("_schemas") != Some(self.id.topic)
+                && image.topic_id(SCHEMAS_TOPIC) != Some(self.id.topic)
         }
     }
 
@@ -162,6 +163,20 @@ impl Partition {
                 ..self.reject_retriable(now, ErrorCode::NotEnoughReplicas, records)
             },
         }
+    }
+
+    /// A transaction of this cluster may list a mirror, where a producer of the source may have the
+    /// same id. It has records there only from before an adoption, or from after a promotion that
+    /// a quorum recovery has lost. The next promotion aborts the latter unless they are committed.
+    pub(super) fn accepts_marker_as_mirror(&self, shard: &Shard, end: &TransactionEnd) -> bool {
+        if self.mirror().is_some_and(|it| it.is_draining) {
+            return self.log.open_transaction(end.producer).is_some();
+        }
+        let before = epoch_before_recovery(&shard.view.image(), self.epoch());
+        end.committed
+            && !mutation::on(Bug::StandbyCommitIgnored)
+            && !self.is_verified_mirror(shard)
+            && before.is_some_and(|it| self.log.has_transaction_from(end.producer, it))
     }
 
     /// The offset after the last record that was copied before `promotion`.

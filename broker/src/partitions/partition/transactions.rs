@@ -231,11 +231,7 @@ impl Partition {
         if !self.has_min_isr() || self.verifications.has_deferred_markers.get() {
             return Err(ErrorCode::NotEnoughReplicas.into());
         }
-        // A transaction may list a mirror, but has records in it only from before an adoption.
-        if self
-            .mirror()
-            .is_some_and(|it| !it.is_draining || self.log.open_transaction(end.producer).is_none())
-        {
+        if self.mirror().is_some() && !self.accepts_marker_as_mirror(shard, end) {
             let info =
                 LogAppendInfo { base_offset: -1, log_append_time_ms: -1, log_start_offset: -1 };
             let commits_at = self.is_replicated().then(|| self.log.log_end_offset().get());

@@ -19,11 +19,12 @@ use crate::support::print::print_line;
 use crate::support::serve::read_file;
 
 /// What a recovery cannot bring back.
-const MAY_BE_LOST: [&str; 4] = [
+const MAY_BE_LOST: [&str; 5] = [
     "topics and partitions that were created later; brokers move their logs to .stray",
     "later reassignments; a replica that has moved counts as empty",
     "later changes of configs, ACLs, quotas and passwords; revoked access is granted again",
     "later deletions; a deleted topic returns without its records",
+    "later promotions of mirrors; links are paused until you resume or promote them",
 ];
 
 /// Arguments of `corelog cluster recover`.

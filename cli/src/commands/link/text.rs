@@ -109,7 +109,8 @@ pub(super) fn status(link: &LinkStatus) -> String {
     );
     if link.topics.iter().any(|it| it.state.is_stopped()) {
         lines.push(format!(
-            "'corelog link resync {} --all --dry-run' shows what must be discarded to continue",
+            "'corelog link resync {0} --all --dry-run' shows what must be discarded to continue; \
+             'corelog link promote {0} --force' keeps it and ends the copy",
             link.name
         ));
     }
@@ -129,6 +130,14 @@ pub(super) fn status(link: &LinkStatus) -> String {
             human_duration(ms)
         )),
         None => lines.push("what a failover would lose is unknown for some partitions".to_owned()),
+    }
+    let replaced = link.topics.iter().filter(|it| it.phase != "promoted");
+    let replaced = replaced.filter(|it| it.state == PartitionState::Replaced).count();
+    if replaced > 0 {
+        lines.push(format!(
+            "the source has deleted {}; a failover would lose all records of those that it has created again",
+            counted(replaced, "mirrored topic")
+        ));
     }
     lines.join("\n")
 }

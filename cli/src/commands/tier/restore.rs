@@ -126,13 +126,13 @@ fn print_partitions(
     out: &mut dyn Write,
 ) -> Result<(), CliError> {
     let mut table = new_table(&["TOPIC", "PARTITION", "RESTORED", "MISSING"]);
-    for RestoredOffsets { topic, partition, offsets, missing } in all {
+    for RestoredOffsets { topic, partition, offsets, missing, is_end_known } in all {
         let partition = partition.index.get();
         if json {
             let missing: Vec<[i64; 2]> = missing.iter().map(|it| [it.start, it.end]).collect();
             let line = json!({
                 "topic": topic, "partition": partition, "start_offset": offsets.start,
-                "end_offset": offsets.end, "missing": missing,
+                "end_offset": offsets.end, "missing": missing, "is_end_known": is_end_known,
             });
             print_line(out, &line.to_string())?;
         }
@@ -141,7 +141,12 @@ fn print_partitions(
             if all.is_empty() { "none".to_owned() } else { all.join(", ") }
         };
         let restored = text(std::slice::from_ref(offsets));
-        table.add_row([topic.clone(), partition.to_string(), restored, text(missing)]);
+        let missing = match (is_end_known, missing.is_empty()) {
+            (true, _) => text(missing),
+            (false, true) => format!("unknown from {} on", offsets.end),
+            (false, false) => format!("{}, and perhaps later ones", text(missing)),
+        };
+        table.add_row([topic.clone(), partition.to_string(), restored, missing]);
     }
     if json { Ok(()) } else { print_line(out, &table.trim_fmt()) }
 }

@@ -52,15 +52,20 @@ pub(super) fn caches(allowance: &ResourceLimits) -> u64 {
 }
 
 /// Returns the memory limit of the services process in bytes, by default a quarter of the memory.
+/// With `has_store`, it may also write Iceberg tables and hold a second copy of the schemas.
 pub(crate) fn services_memory(
     configured: Option<u64>,
+    has_store: bool,
     allowance: &ResourceLimits,
 ) -> Result<u64, CliError> {
     const MIN: u64 = 128 << 20;
     match configured {
         Some(..MIN) => Err(CliError::Usage("services-memory must be at least 128MiB".to_owned())),
         Some(bytes) => Ok(bytes),
-        None => Ok((allowance.memory_bytes / 4).clamp(2 * MIN, 2 << 30)),
+        None => {
+            Ok((allowance.memory_bytes / 4)
+                .clamp(if has_store { 4 * MIN } else { 2 * MIN }, 2 << 30))
+        }
     }
 }
 

@@ -22,6 +22,13 @@ impl ClusterHealth {
                     "is being promoted, and producers wait until that is finished or cancelled",
                 ));
             }
+            if link.state == "paused" {
+                problems.insert((
+                    link.name.clone(),
+                    "link_paused",
+                    "is paused, by a command or a quorum recovery, and copies nothing",
+                ));
+            }
             if !link.obstacles.is_empty() {
                 problems.insert((
                     link.name.clone(),

@@ -179,6 +179,8 @@ impl Restore<'_> {
         // A topic may have been deleted and created again after the backup.
         topics.sort_by(|a, b| (&a.backup.name, b.version).cmp(&(&b.backup.name, a.version)));
         topics.dedup_by(|later, first| later.backup.name == first.backup.name);
+        // The services create their topics as soon as another topic needs them.
+        topics.sort_by_key(|it| !it.backup.name.starts_with('_'));
         let names = &self.options.topics;
         if let Some(name) =
             names.iter().find(|name| topics.iter().all(|it| it.backup.name != **name))
@@ -249,6 +251,7 @@ impl Restore<'_> {
                     partition,
                     offsets,
                     missing: lost,
+                    is_end_known: written.contains_key(&partition),
                 });
                 restored.push(it.restored);
             }

@@ -191,6 +191,8 @@ impl Source {
                 .await?
                 .cluster,
         )?;
+        // All connections to the source may share one slow line.
+        connection.channel().allow_slow_responses();
         Ok(SourceConnection(connection))
     }
 

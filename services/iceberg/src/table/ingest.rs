@@ -13,6 +13,7 @@ use client::{
 };
 use inspect::tables::TableTopic;
 use parquet::schema::types::ColumnPath;
+use protocol::schema_id::SchemaId;
 use runtime::Nanos;
 
 use super::{Table, describe};
@@ -21,6 +22,7 @@ use crate::data_file::FileWriter;
 use crate::error::{Error, Result};
 use crate::metadata::{Changes, Offsets};
 
+const SCHEMAS_TOPIC: &str = "_schemas";
 /// A table that is behind commits after this time or this many files, so that others get a turn.
 const READ_TIME_MAX: Duration = Duration::from_secs(10);
 const FILES_MAX: usize = 16;
@@ -28,6 +30,8 @@ const FILES_MAX: usize = 16;
 const CONVERT_TIME_MIN: Duration = Duration::from_secs(2);
 /// A broker does not serve outdated metadata for this long.
 const STALE_METADATA_MAX: Duration = Duration::from_secs(60);
+/// A link mirrors a new topic of its source within this time.
+const NEW_MIRROR_DELAY_MAX: Duration = Duration::from_secs(45);
 const PARTITIONS_PER_FETCH: usize = 500;
 /// For records that exist, but are being downloaded from the remote tier.
 const FETCH_WAIT_MS: i32 = 500;
@@ -53,6 +57,8 @@ struct Ingest<'a> {
     converter: Converter,
     /// The end of `_schemas` at some time after the latest fetch.
     synced: Option<i64>,
+    /// See [`Self::find_schemas_copied_at`].
+    schemas_copied_at: Option<Nanos>,
     /// The open file, with the id of its schema.
     file: Option<(i32, FileWriter)>,
     /// The leaf columns whose dictionary overflowed in this turn's previous file.
@@ -93,6 +99,7 @@ impl Table {
             topic,
             view,
             synced: None,
+            schemas_copied_at: None,
             starts: None,
             file: None,
             plain: Vec::new(),
@@ -106,6 +113,7 @@ impl Table {
             error: None,
         };
         ingest.check_partitions();
+        let is_copied_again = ingest.check_copies();
         let is_behind = !ingest.read_all().await?;
         ingest.close_file().await?;
         ingest.check_tombstones();
@@ -120,7 +128,7 @@ impl Table {
             .iter()
             .map(|(index, end)| (end - positions[*index as usize].offset).max(0).unsigned_abs())
             .sum();
-        if *positions != before {
+        if *positions != before || is_copied_again {
             properties.bad_records += bad_records;
             self.add_deletes(&mut changes, false).await?;
             self.commit(changes).await?;
@@ -170,6 +178,22 @@ impl Ingest<'_> {
         if self.table.regressed_at.is_some_and(|it| now.since(it) >= STALE_METADATA_MAX) {
             self.truncated.extend(lost.into_iter().map(|it| (it, LogPosition::at(0))));
         }
+    }
+
+    /// A mirror that is copied again gets the same offsets, but not the tombstones that it has
+    /// missed. Returns whether that has happened.
+    fn check_copies(&mut self) -> bool {
+        let copies = &self.topic.copies;
+        let known = std::mem::replace(&mut self.offsets().copies, copies.clone());
+        // A topic that was just adopted has not been copied yet.
+        let known = if known.is_empty() { vec![0; copies.len()] } else { known };
+        let is_changed = known.iter().zip(copies).any(|(known, now)| known != now)
+            && !self.table.files.recent.is_empty();
+        if is_changed {
+            let gap = "the mirror was copied again, so the table may keep keys that its source has deleted";
+            self.add_gap(gap.to_owned());
+        }
+        is_changed
     }
 
     fn is_over(&self) -> bool {
@@ -289,6 +313,7 @@ impl Ingest<'_> {
             .pop()
         {
             Some(CommittedRead::Batches(mut batches, end)) => {
+                batches.set_bytes_max(0);
                 Ok(batches.next().transpose()?.map_or(Some(end), |it| it.skipped_to)
                     >= Some(self.position(partition).offset))
             }
@@ -357,10 +382,14 @@ impl Ingest<'_> {
         partition: i32,
         mut batches: CommittedBatches,
     ) -> Result<()> {
+        batches.set_bytes_max(self.table.writer.config.batch_bytes_max() as usize);
         while !self.is_over()
             && let Some(batch) = batches.next()
         {
             let batch = batch?;
+            if batch.is_too_large {
+                return Err(Error::Memory("a large batch"));
+            }
             self.has_holes |= batch.has_holes;
             if let Some(base) =
                 batch.skipped_to.filter(|_| self.topic.tombstone_retention_ms.is_none())
@@ -374,8 +403,7 @@ impl Ingest<'_> {
                             return Ok(());
                         }
                         if let Some(id) = self.converter.missing(&record) {
-                            let synced = self.sync_schemas().await?;
-                            self.converter.load(&*self.table.writer.schemas, id, synced)?;
+                            Box::pin(self.load_schema(&record, id)).await?;
                         }
                         let prepared = self
                             .converter
@@ -409,6 +437,43 @@ impl Ingest<'_> {
             self.table.writer.world.yield_if_needed().await;
         }
         Ok(())
+    }
+
+    async fn load_schema(&mut self, record: &RecordView<'_>, id: SchemaId) -> Result<()> {
+        let synced = self.sync_schemas().await?;
+        self.converter.load(&*self.table.writer.schemas, id, synced)?;
+        let Some(link) = self.topic.link.as_ref() else { return Ok(()) };
+        if self.converter.missing(record).is_none() {
+            return Ok(());
+        }
+        // A link copies records and their schemas independently. The id is unknown only once
+        // `_schemas` is as recent as the record.
+        let next = (self.ends[&record.partition], self.table.writer.world.now());
+        let waiting = self.table.unknown_ids.entry(record.partition).or_insert(next);
+        if record.offset >= waiting.0 {
+            *waiting = next;
+        }
+        let since = waiting.1;
+        if self.schemas_copied_at.is_none() {
+            self.schemas_copied_at = Some(self.find_schemas_copied_at(link).await?);
+            self.synced = None;
+        }
+        if self.schemas_copied_at < Some(since) {
+            return Err(Error::Schemas(format!("waiting for link {link} to copy {id}")));
+        }
+        let synced = self.sync_schemas().await?;
+        self.converter.load(&*self.table.writer.schemas, id, synced)
+    }
+
+    /// A time from before which this cluster has all schemas that it will get from the source.
+    async fn find_schemas_copied_at(&self, link: &str) -> Result<Nanos> {
+        let now = self.table.writer.world.now();
+        let status = self.admin.link(link, &[SCHEMAS_TOPIC.to_owned()]).await?;
+        let lag = match status.topics.first().filter(|it| it.phase != "promoted") {
+            Some(mirror) => mirror.lag.lag_ms.map(|it| Duration::from_millis(it.unsigned_abs())),
+            None => Some(NEW_MIRROR_DELAY_MAX),
+        };
+        Ok(lag.map_or(Nanos::ZERO, |lag| Nanos::ZERO + now.since(Nanos::ZERO).saturating_sub(lag)))
     }
 
     async fn sync_schemas(&mut self) -> Result<i64> {
@@ -445,6 +510,9 @@ impl Ingest<'_> {
             > self.table.writer.config.record_bytes_max()
         {
             return Err(Error::Memory("a large record"));
+        }
+        if prepared.json_bytes() as u64 > self.table.writer.config.json_bytes_max() {
+            return Err(Error::Memory("a large JSON value"));
         }
         let (schema_id, limit) =
             (self.table.metadata.properties.schema.id, self.table.writer.config.file_bytes);

@@ -6,6 +6,7 @@ use inspect::tables::{TOPIC, TableTopic, TablesQuery, TablesReport};
 use metadata::acl::{Operation, ResourceType};
 use metadata::config::{ICEBERG_ENABLE, is_set};
 use metadata::control::CommandError;
+use protocol::TopicPartition;
 use runtime::ShardId;
 
 use super::Request;
@@ -32,13 +33,19 @@ pub(super) async fn report(
         }
         let number = |name: &str| topic.configs.get(name)?.parse().ok();
         let config = settings::topic_config(shard, &image, topic);
+        let (links, upsert) = (image.links(), is_set(&topic.configs, "iceberg.upsert"));
+        let mirrored = topic.indexed().map_while(|(index, _)| {
+            links.partition(TopicPartition { topic: topic.id, index }).filter(|_| upsert)
+        });
         topics.push(TableTopic {
+            link: links.read_only(topic.id).map(|it| it.link.clone()),
+            copies: mirrored.map(|it| it.truncation.map_or(0, |it| it.epoch.get())).collect(),
             name: topic.name.to_string(),
             id: topic.id.get(),
             commit_interval_ms: number("iceberg.commit.interval.ms"),
             sweep_interval_ms: number("iceberg.sweep.interval.ms"),
             retention_ms: number("iceberg.retention.ms"),
-            upsert: is_set(&topic.configs, "iceberg.upsert"),
+            upsert,
             tombstone_retention_ms: config.cleanup.compact.then_some(config.delete_retention_ms),
         });
     }

@@ -1,0 +1,331 @@
+//! Schedules in which a standby with an object store mirrors a source, and loses its metadata.
+//!
+//! Topics and partitions are added, and mirrors are copied again or promoted, between a backup and
+//! a quorum recovery. At the end the standby is lost and restored. After each step it must have
+//! every record of the tiered topics, also those that the source has deleted, and the latest value
+//! of each key of the compacted one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use client::tiering::restore::{RestoreOptions, restore};
+use client::{Consumer, ConsumerConfig, Isolation, OffsetQuery, Producer, ProducerConfig};
+use client::{Record, Seek};
+use coordinator::{Quorum, RecoveryOptions};
+use futures_lite::future::zip;
+use inspect::links::{LinkAction, LinkSettings, PartitionState, SourceAccess};
+use metadata::backup::Backup;
+use runtime::sim::{Sim, SimObjects};
+use runtime::{ObjectStore, World};
+
+use super::{COMPACTED, NAME, SECOND, Site};
+use crate::Totals;
+use crate::disaster::back_up;
+use crate::health::{admin_at, eventually};
+use crate::load::create_topic;
+use crate::machines::{ClusterNode, QUORUM, coordinator_config};
+
+/// The value of `--only` that selects these schedules.
+pub(crate) const STANDBY: &str = "standby";
+const KEYED: &str = "keyed";
+const KEYS: u64 = 4;
+
+/// The value of each key in a partition. In the tiered topics, each record has a key of its own.
+type State = BTreeMap<u64, u64>;
+
+struct Schedule {
+    world: World,
+    source: Site,
+    standby: Site,
+    objects: SimObjects,
+    /// Whether the mirrors keep the records that the source deletes.
+    is_archive: bool,
+    backups: Vec<Backup>,
+    expected: BTreeMap<String, Vec<State>>,
+    written: u64,
+}
+
+pub(crate) async fn simulate(sim: Sim, world: World) -> Totals {
+    let objects = SimObjects::default();
+    let standby = Site::with_store(&sim, &world, 2, Some(objects.clone()));
+    let (source, standby) = zip(Site::start(&sim, &world, 1), standby).await;
+    let (is_archive, backups, expected) =
+        (!world.random().is_multiple_of(3), Vec::new(), BTreeMap::new());
+    let mut this =
+        Schedule { world, source, standby, objects, is_archive, backups, expected, written: 0 };
+    this.link().await;
+    for _ in 0..4 + this.draw(4) {
+        this.write(false, None).await;
+        this.step().await;
+        this.until_copied().await;
+        this.check(&this.standby).await;
+    }
+    // The object store does not show a topic or a partition without records.
+    this.write(false, None).await;
+    this.until_copied().await;
+    if this.draw(2) == 0 {
+        this.lose_promotion().await;
+    }
+    this.until_uploaded().await;
+    this.standby.kill_all();
+    let new = Site::with_store(&sim, &this.world, 3, Some(this.objects.clone())).await;
+    this.restore(&new, Vec::new()).await;
+    this.check(&new).await;
+    let failed = [this.source, this.standby, new].map(|it| it.machines.take_failed()).concat();
+    assert!(failed.is_empty(), "{failed:?}");
+    Totals { acknowledged: this.written, ..Totals::default() }
+}
+
+impl Site {
+    fn kill_all(&self) {
+        self.nodes.iter().for_each(|it| self.machines.sim.kill(it.machine()));
+    }
+
+    /// The committed state of a partition, once no transaction is open in it.
+    async fn state(&self, topic: &str, partition: i32) -> State {
+        let end = async || {
+            self.admin.describe_topic(topic).await?;
+            self.admin.list_offset(topic, partition, OffsetQuery::Latest).await
+        };
+        let end = eventually(&self.world, topic, end).await.offset;
+        let config = ConsumerConfig { isolation: Isolation::Committed, ..Default::default() };
+        let (consumer, began) = (Consumer::new(&self.cluster, config), self.world.now());
+        consumer.assign(topic, partition, Seek::Earliest).await.expect("the partition exists");
+        let number = |bytes: &[u8]| u64::from_be_bytes(*bytes.first_chunk().expect("a number"));
+        let mut state = State::new();
+        while consumer.position(topic, partition) < end {
+            assert!(self.world.now().since(began) < 60 * SECOND, "{topic} cannot be read");
+            let fetched = consumer.poll(SECOND / 10).await.expect("valid batches");
+            for record in fetched.iter().flat_map(client::Fetched::records) {
+                let key = number(record.key.expect("a key"));
+                match record.value {
+                    Some(value) => state.insert(key, number(value)),
+                    None => state.remove(&key),
+                };
+            }
+        }
+        state
+    }
+}
+
+impl Schedule {
+    fn draw(&self, below: u64) -> u64 {
+        self.world.random() % below
+    }
+
+    async fn add_topic(&mut self, name: String, configs: &[(&str, &str)]) {
+        create_topic(&self.source.cluster, &name, 1, configs).await;
+        self.expected.insert(name, vec![State::new()]);
+    }
+
+    async fn link(&mut self) {
+        self.add_topic(KEYED.to_owned(), COMPACTED).await;
+        self.add_topic("tiered".to_owned(), &[("segment.ms", "500")]).await;
+        let tiered = [("remote.storage.enable", "true"), ("local.retention.ms", "500")];
+        let configs = tiered.into_iter().chain(self.is_archive.then_some(("retention.ms", "-1")));
+        let bootstrap = self.source.bootstrap.clone();
+        let settings = LinkSettings {
+            source: Some(SourceAccess { bootstrap, ..Default::default() }),
+            topics: Some(".*".into()),
+            configs: configs.map(|(key, value)| (key.into(), Some(value.into()))).collect(),
+            ..Default::default()
+        };
+        self.standby.alter(LinkAction::Create(Box::new(settings))).await;
+        self.until_copied().await;
+        self.back_up().await;
+    }
+
+    /// Writes a record to every partition, with `producer` or a new one.
+    async fn write(&mut self, is_promoted: bool, producer: Option<&Producer>) {
+        let site = if is_promoted { &self.standby } else { &self.source };
+        let plain = Producer::new(&site.cluster, ProducerConfig::default()).expect("valid");
+        for (topic, partitions) in &mut self.expected {
+            eventually(&self.world, topic, async || {
+                let count = site.admin.describe_topic(topic).await.map(|it| it.partitions.len());
+                count.ok().filter(|it| *it == partitions.len()).ok_or("a partition is missing")
+            })
+            .await;
+            for (partition, state) in (0..).zip(partitions) {
+                self.written += 1;
+                let is_keyed = topic == KEYED;
+                let key = if is_keyed { self.world.random() % KEYS } else { self.written };
+                let value =
+                    (!is_keyed || !self.world.random().is_multiple_of(3)).then_some(self.written);
+                let (key_bytes, bytes) = (key.to_be_bytes(), value.map(u64::to_be_bytes));
+                let record = Record::to(topic).partition(partition).key(&key_bytes);
+                let record = Record { value: bytes.as_ref().map(|it| &it[..]), ..record };
+                let sent = producer.unwrap_or(&plain).send(record).await.expect("it is valid");
+                sent.await.expect("the cluster is healthy");
+                match value {
+                    Some(value) => state.insert(key, value),
+                    None => state.remove(&key),
+                };
+            }
+        }
+    }
+
+    async fn step(&mut self) {
+        let step = self.draw(9);
+        tracing::info!(step, "the next step");
+        match step {
+            0 => self.back_up().await,
+            1 => {
+                let name = format!("tiered-{}", self.written);
+                self.add_topic(name, &[("segment.ms", "500")]).await;
+            }
+            2 => {
+                let index = self.draw(self.expected.len() as u64) as usize;
+                let (topic, partitions) = self.expected.iter_mut().nth(index).expect("it exists");
+                partitions.push(State::new());
+                let added = self.source.admin.create_partitions(topic, partitions.len() as i32);
+                added.await.expect("the cluster is healthy");
+            }
+            3 | 4 if self.is_archive => {
+                self.until_copied().await;
+                self.until_uploaded().await;
+                self.trim_source().await;
+            }
+            5 => {
+                self.standby.set_paused(true).await;
+                // The source removes the tombstones, so that the mirror must be copied again.
+                for _ in 0..12 {
+                    self.write(false, None).await;
+                    self.world.sleep(SECOND).await;
+                }
+                self.standby.set_paused(false).await;
+            }
+            6 => self.standby.disrupt().await,
+            _ => {
+                self.recover().await;
+                self.standby.set_paused(false).await;
+            }
+        }
+    }
+
+    async fn trim_source(&self) {
+        for (topic, partitions) in self.expected.iter().filter(|it| it.0 != KEYED) {
+            for partition in 0..partitions.len() as i32 {
+                let delete =
+                    async || self.source.admin.delete_records(topic, partition, None).await;
+                eventually(&self.world, "a deletion", delete).await;
+            }
+        }
+    }
+
+    async fn back_up(&mut self) {
+        let broker = self.standby.nodes[1];
+        let admin = admin_at(&self.standby.machines.sim.world(broker.machine()), broker).await;
+        self.backups.push(back_up(&self.world, &admin, 4).await);
+    }
+
+    async fn until_uploaded(&self) {
+        self.world.sleep(8 * SECOND).await;
+    }
+
+    /// Recovers the standby's quorum from any of its backups.
+    async fn recover(&self) {
+        self.until_uploaded().await;
+        let (Site { machines, nodes, .. }, id) = (&self.standby, 2);
+        self.standby.kill_all();
+        machines.sim.replace_disk(nodes[0].machine(), self.world.random());
+        // Each recovery has a generation of its own only if the clock has reached the next minute.
+        self.world.sleep(60 * SECOND).await;
+        let backup = self.backups[self.draw(self.backups.len() as u64) as usize].clone();
+        let options = RecoveryOptions { backup: Some(backup), apply: true, ..Default::default() };
+        let mut config = coordinator_config(id);
+        let address = ClusterNode::Coordinator(id).address(QUORUM).to_string();
+        config.quorum = Quorum::alone(id.into(), address);
+        let machine = machines.sim.world(nodes[0].machine());
+        coordinator::recover(&machine, &config, options).await.expect("the backup is valid");
+        machines.sim.kill(nodes[0].machine());
+        nodes.iter().for_each(|it| machines.start(*it));
+        self.world.sleep(8 * SECOND).await;
+        self.standby.until_whole().await;
+    }
+
+    async fn restore(&self, site: &Site, topics: Vec<String>) {
+        let store = ObjectStore::simulated(&self.objects);
+        let options = RestoreOptions { topics, ..RestoreOptions::default() };
+        eventually(&self.world, "a restore", async || {
+            let report = restore(&site.cluster, &store, &options, &|_| {}).await;
+            report.map_err(|it| it.to_string()).and_then(|it| match it.failed_topics {
+                0 => Ok(()),
+                _ => Err(format!("{it:?}")),
+            })
+        })
+        .await;
+    }
+
+    /// Does what `corelog link status` advises, until every partition is copied.
+    async fn until_copied(&self) {
+        self.world.sleep(2 * SECOND).await;
+        let count: usize = self.expected.values().map(Vec::len).sum();
+        eventually(&self.world, "a complete copy", async || {
+            let link = self.standby.admin.link(NAME, &[]).await.map_err(|it| it.to_string())?;
+            for it in &link.obstacles {
+                if it.reason.contains("tier restore") {
+                    self.restore(&self.standby, vec![it.subject.clone()]).await;
+                } else if it.reason.contains("--adopt") {
+                    let settings = LinkSettings { adopt: true, ..Default::default() };
+                    self.standby.alter(LinkAction::Alter(Box::new(settings))).await;
+                }
+            }
+            if link.topics.iter().any(|it| it.state == PartitionState::Stale) {
+                self.standby.alter(LinkAction::Resync(vec![KEYED.to_owned()])).await;
+            }
+            let copied = link.topics.iter().flat_map(|it| &it.partitions).filter(|it| {
+                it.state == PartitionState::Mirroring && it.lag.lag_ms.is_some_and(|it| it < 1_500)
+            });
+            if copied.count() == count { Ok(()) } else { Err(format!("{link:?}")) }
+        })
+        .await;
+    }
+
+    /// Promotes the mirrors, and recovers metadata in which they are still mirrors.
+    async fn lose_promotion(&mut self) {
+        tracing::info!("the promotion is lost");
+        let config = ProducerConfig {
+            transactional_id: Some(NAME.to_owned()),
+            transaction_timeout: 600 * SECOND,
+            ..Default::default()
+        };
+        let producer = Producer::new(&self.standby.cluster, config).expect("valid");
+        // The transaction coordinator's topic must be in the backup.
+        producer.begin().await.expect("the cluster is healthy");
+        let has_transaction = self.draw(2) == 0;
+        if has_transaction {
+            self.backups.clear();
+            self.back_up().await;
+        }
+        self.standby.promote(false).await;
+        if has_transaction {
+            self.write(true, Some(&producer)).await;
+        }
+        self.trim_source().await;
+        self.recover().await;
+        if has_transaction {
+            // The promotion must wait for the commit.
+            let commit = async {
+                self.standby.pause_randomly(5_000).await;
+                producer.commit().await.expect("the transaction has all its records");
+            };
+            zip(commit, self.standby.promote(true)).await;
+        } else {
+            self.standby.promote(true).await;
+        }
+        let topics = async || self.standby.admin.list_topics().await;
+        let found = eventually(&self.world, "the topics", topics).await;
+        let found = BTreeSet::from_iter(found.into_iter().map(|it| it.name));
+        for topic in self.expected.keys().filter(|it| !found.contains(*it)) {
+            self.restore(&self.standby, vec![topic.clone()]).await;
+        }
+        self.check(&self.standby).await;
+    }
+
+    async fn check(&self, site: &Site) {
+        for (topic, partitions) in &self.expected {
+            for (partition, state) in (0..).zip(partitions) {
+                assert_eq!(site.state(topic, partition).await, *state, "in {topic}:{partition}");
+            }
+        }
+    }
+}
