@@ -87,6 +87,9 @@ pub enum LinkAction {
     CheckGroups,
     /// Store in the metadata what this broker has last seen of the source.
     StoreProgress,
+    /// Report the mirrors in which this broker's transactions from before a quorum recovery are
+    /// open. The reason of each obstacle is the transactional id.
+    CheckTransactions,
 }
 
 impl Query for AlterLink {

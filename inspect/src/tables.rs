@@ -1,5 +1,7 @@
 //! The topics that are written to Iceberg tables.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::Query;
@@ -60,4 +62,8 @@ pub struct TableTopic {
     /// changes when the partition is copied again.
     #[serde(default)]
     pub copies: Vec<i32>,
+    /// The partitions of a mirror whose records were replaced by a resync. Each has the leader epoch
+    /// and the first replaced offset of its resyncs, in ascending order.
+    #[serde(default)]
+    pub resyncs: BTreeMap<i32, Vec<(i32, i64)>>,
 }

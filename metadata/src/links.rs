@@ -22,6 +22,9 @@ pub const SOURCE_OFFSET_MAX: i64 = 1 << 45;
 const REWINDS_MAX: usize = 8;
 /// The topic of the schema registry.
 pub const SCHEMAS_TOPIC: &str = "_schemas";
+/// Among the configs that the object store has of a topic, [`Mirror::overrides`], separated by
+/// commas. It is not a config of the topic itself.
+pub const STORED_OVERRIDES: &str = "link.overrides";
 /// The configs that determine which records a topic keeps.
 pub const RETENTION_CONFIGS: [&str; 3] = ["cleanup.policy", "retention.ms", "retention.bytes"];
 /// The topic configs whose effective values follow the source.
@@ -145,10 +148,21 @@ impl Mirror {
             link.configs_for(topic).into_keys().filter(|it| COPIED_CONFIGS.contains(&it.as_str()));
         Self {
             link: name.to_owned(),
-            source_id: TopicId::ZERO,
             state: link.state,
             since_ms: now_ms,
             overrides: overrides.collect(),
+            ..Self::former()
+        }
+    }
+
+    /// The state of a topic of which only the object store shows that it has been a mirror.
+    pub fn former() -> Self {
+        Self {
+            link: String::new(),
+            source_id: TopicId::ZERO,
+            state: MirrorState::Promoted { is_forced: false },
+            since_ms: 0,
+            overrides: Vec::new(),
             had_shorter_retention: false,
             raised_delete_retention: None,
         }
@@ -416,6 +430,11 @@ impl Links {
     /// The state of a mirror that is not promoted.
     pub fn read_only(&self, id: TopicId) -> Option<&Mirror> {
         self.mirror(id).filter(|it| !it.state.is_promoted())
+    }
+
+    /// Whether a topic is a read-only mirror of a paused link.
+    pub fn is_paused(&self, id: TopicId) -> bool {
+        self.read_only(id).and_then(|it| self.links.get(&it.link)).is_some_and(|it| it.is_paused)
     }
 
     /// Whether a topic is in a planned promotion.

@@ -38,6 +38,12 @@ pub fn next_generation(newest: u32, now_ms: i64) -> u32 {
     minutes.unwrap_or(0).max(newest.saturating_add(1))
 }
 
+/// A Unix time in milliseconds that is later than the last recovery, if there was one.
+pub fn recovered_by_ms(image: &Image) -> Option<i64> {
+    let generation = Some(generation(image.version().get())).filter(|it| *it > 0)?;
+    Some(GENERATION_ZERO_MS + (i64::from(generation) + 1) * 60_000)
+}
+
 /// Whether a partition has had no leader since a recovery, and waits for its replicas' reports.
 pub fn awaits_log_ends(partition: &Partition) -> bool {
     let epoch = partition.leader_epoch.get();
@@ -156,6 +162,13 @@ pub fn first_image(
                 let link =
                     Box::new(Link { is_paused: !mutation::on(Bug::StandbyLinkNotPaused), ..*link });
                 Record::Link(LinkRecord::Link(name, Some(link)))
+            }
+            // The lost metadata may have copied it again, from a lower offset.
+            Record::Link(LinkRecord::Partition(id, mut state))
+                if !mutation::on(Bug::StandbyStartKept) =>
+            {
+                state.start = 0;
+                Record::Link(LinkRecord::Partition(id, state))
             }
             Record::Partition(it) => Record::Partition(PartitionRecord {
                 leader: None,

@@ -133,6 +133,14 @@ bugs! {
     StandbyCommitIgnored,
     /// The snapshot of a mirror that was copied again is extended.
     StandbySnapshotKept,
+    /// The object store does not have the configs that were set on a mirror itself.
+    StandbyOverridesLost,
+    /// A quorum recovery keeps the offset at which a mirror was once restarted.
+    StandbyStartKept,
+    /// A paused mirror compacts, possibly with the configs of an old backup.
+    StandbyCompactsWhilePaused,
+    /// A second quorum recovery can give a mirror a lower leader epoch than the first one did.
+    StandbyEpochLowered,
     /// The writer of an Iceberg table commits although the table's entry has changed.
     TableWriterNotFenced,
     /// A table continues from its entry although its version hint is newer.

@@ -173,11 +173,11 @@ def little_memory(rig):
     wide = record("R", **{"n" * 120 + str(it): "null" for it in range(900)})
     for field in wide["fields"]:
         field["aliases"] = [field["name"] + it for it in "abcdefg"]
-    for number in range(40):
+    for number in range(60):
         rig.create(topic := f"wide-{number}", "iceberg.commit.interval.ms=1000")
         rig.send(topic, [rig.avro(topic, wide)({})])
     until("some tables are closed", lambda: "keeping this table open" in json.dumps(rig.tables()), 120)
-    until("all have their row", lambda: sum(it["rows"] for it in rig.tables().values()) == 40, 120)
+    until("all have their row", lambda: sum(it["rows"] for it in rig.tables().values()) == 60, 120)
     rig.send("small", ["value"])
     rig.wait("small", rows=1, state="running")
     assert "restarting it" not in rig.broker.log.read_text()

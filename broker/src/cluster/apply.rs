@@ -472,7 +472,11 @@ impl Shard {
     /// Returns the topic's configuration. Topics with equal configs of their own share it.
     fn config_of(&self, image: &Image, topic: &Topic, configs: &mut Configs) -> Rc<TopicConfig> {
         if let Some(mirror) = image.links().read_only(topic.id) {
-            return Rc::new(mirror_config(settings::topic_config(self, image, topic), mirror));
+            return Rc::new(mirror_config(
+                settings::topic_config(self, image, topic),
+                mirror,
+                image.links().is_paused(topic.id),
+            ));
         }
         if let Some(config) = configs.get(&topic.configs) {
             return Rc::clone(config);

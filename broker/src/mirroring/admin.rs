@@ -2,9 +2,10 @@
 
 use std::rc::Rc;
 
-use inspect::links::{LinkAction, LinkSettings, SyncReport};
+use inspect::links::{LinkAction, LinkSettings, Obstacle, SyncReport};
 use metadata::control::CommandError;
 use metadata::links::{Link, LinkCommand, MirrorState};
+use metadata::recovery::recovered_by_ms;
 use metadata::scram::SecretBytes;
 use metadata::topic_name;
 use protocol::{ErrorCode, formats};
@@ -14,6 +15,7 @@ use super::topics::{self, SyncOptions};
 use super::{LinkContext, LinkError, events, groups, obstacle, send};
 use crate::controller_client::decide::image_with;
 use crate::controller_client::tiering::check_config;
+use crate::coordinators::transactions;
 use crate::shard::{Shard, ShardGone};
 
 /// A lower rate limit would make one batch wait for hours.
@@ -93,6 +95,10 @@ async fn run(shard: &Rc<Shard>, name: &str, action: LinkAction) -> Result<SyncRe
             }
             return Ok(SyncReport::default());
         }
+        LinkAction::CheckTransactions => {
+            let obstacles = own_transactions(shard, name).await?;
+            return Ok(SyncReport { topics: Vec::new(), obstacles });
+        }
         LinkAction::Delete => LinkCommand::Delete,
         LinkAction::BeginPromotion(topics) => set_state(topics, MirrorState::Promoting, 0),
         LinkAction::CancelPromotion(topics) => set_state(topics, MirrorState::Mirroring, 0),
@@ -105,6 +111,38 @@ async fn run(shard: &Rc<Shard>, name: &str, action: LinkAction) -> Result<SyncRe
     };
     send(shard, name, command).await?;
     Ok(SyncReport::default())
+}
+
+/// The mirrors in which a transaction that this broker coordinates may have records, because a
+/// quorum recovery has lost their promotion.
+async fn own_transactions(shard: &Rc<Shard>, link: &str) -> Result<Vec<Obstacle>, CommandError> {
+    let (image, mut obstacles) = (shard.view.image(), Vec::new());
+    let Some(recovered_ms) = recovered_by_ms(&image) else { return Ok(obstacles) };
+    let unavailable = |code| CommandError::new(code, "A transaction coordinator is unavailable.");
+    if image
+        .topic_by_name(transactions::TOPIC)
+        .is_some_and(|it| it.partitions.iter().any(|it| it.leader.is_none()))
+    {
+        return Err(unavailable(ErrorCode::CoordinatorNotAvailable));
+    }
+    let is_mirror = |topic: &str| {
+        image
+            .topic_id(topic)
+            .and_then(|id| image.links().read_only(id))
+            .is_some_and(|it| it.link == link && it.since_ms < recovered_ms)
+    };
+    for listing in transactions::list(shard).await.map_err(unavailable)? {
+        if obstacles.len() < topics::OBSTACLES_MAX
+            && (0..recovered_ms).contains(&listing.started_ms)
+        {
+            let described =
+                transactions::describe(shard, &listing.id).await.map_err(unavailable)?;
+            let mirrors = described.topics.iter().filter(|it| is_mirror(&it.0));
+            obstacles.extend(mirrors.map(|it| obstacle(&it.0, &listing.id)));
+        }
+        shard.world.yield_if_needed().await;
+    }
+    Ok(obstacles)
 }
 
 fn changed(before: Option<&Link>, settings: LinkSettings) -> Result<Link, LinkError> {
@@ -183,6 +221,11 @@ async fn configure(
     }
     if before.is_none() {
         crate::tiering::check_unshared_store(shard).await.map_err(LinkError::invalid)?;
+    }
+    let is_resumed = before.as_ref().is_some_and(|it| it.is_paused) && !link.is_paused;
+    // Compaction resumes too, and must not use configs from before a recovery.
+    if is_resumed && recovered_by_ms(&shard.view.image()).is_some() {
+        topics::sync(&context, SyncOptions::default()).await?;
     }
     let command = match before {
         Some(_) => LinkCommand::Alter(Box::new(link)),

@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use client::tiering::ObjectReader;
 use inspect::tiering::StoreProblem;
+use metadata::links::STORED_OVERRIDES;
 use metadata::remote::RemoteLog;
 use metadata::remote::checkpoint::{Checkpoint, CheckpointKey, TopicDescription};
 use metadata::remote::objects::{INDEX_BYTES_MAX, Namespace};
 use metadata::{Image, Topic};
+use protocol::mutation::{self, Bug};
 use protocol::{ErrorCode, TopicPartition};
 use runtime::Nanos;
 
@@ -51,6 +53,11 @@ pub(super) fn describe(shard: &Shard, image: &Image, topic: &Topic) -> TopicDesc
             let limit = limit.filter(|_| config.cleanup.delete);
             keep(name, limit.map_or_else(|| "-1".to_owned(), |limit| limit.to_string()));
         }
+    }
+    let mirror =
+        image.links().mirror(topic.id).filter(|_| !mutation::on(Bug::StandbyOverridesLost));
+    if let Some(mirror) = mirror.filter(|it| !it.overrides.is_empty()) {
+        keep(STORED_OVERRIDES, mirror.overrides.join(","));
     }
     let replicas = topic.partitions.first().map_or(1, |it| it.replicas.len() - it.adding.len());
     TopicDescription {

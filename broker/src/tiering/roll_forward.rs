@@ -11,6 +11,7 @@ use inspect::tiering::StoreProblem;
 use metadata::config::{REMOTE_STORAGE_ENABLE, TopicConfig, is_set};
 use metadata::control::Command;
 use metadata::image::ConfigMap;
+use metadata::links::STORED_OVERRIDES;
 use metadata::recovery::awaits_log_ends;
 use metadata::remote::backup::CLUSTERS_DIRECTORY;
 use metadata::remote::checkpoint::{Checkpoint, CheckpointKey, newest_of_cluster};
@@ -118,8 +119,9 @@ async fn roll_forward(shard: &Rc<Shard>) -> Result<(), TieringError> {
             read => read?,
         };
         let config = settings::topic_config(shard, &image, topic);
-        let configs =
+        let mut configs =
             lost_configs(&config, known_generation(&image, checkpoint.partition), &checkpoint);
+        add_lost_overrides(&mut configs, &image, topic, &checkpoint.topic.configs);
         let count = (checkpoint.topic.partitions as usize).min(PARTITIONS_MAX);
         let is_behind =
             |it: &metadata::Partition| awaits_log_ends(it) && it.leader_epoch < leader_epoch;
@@ -186,6 +188,22 @@ fn unknown_settings(mut checkpoint: Checkpoint, key: &CheckpointKey) -> Checkpoi
         configs.insert(REMOTE_STORAGE_ENABLE.to_owned(), "true".to_owned());
     }
     checkpoint
+}
+
+/// Lists in `lost` the configs that were set on a mirror after the recovered metadata was saved. A
+/// retention may stay longer than `described`; another value that differs follows the source.
+fn add_lost_overrides(lost: &mut ConfigMap, image: &Image, topic: &Topic, described: &ConfigMap) {
+    lost.remove(STORED_OVERRIDES);
+    let Some(mirror) = image.links().mirror(topic.id) else { return };
+    let is_restored = |key: &str| {
+        key.starts_with("retention.")
+            || lost.get(key).or(topic.configs.get(key)) == described.get(key)
+    };
+    let stored = described.get(STORED_OVERRIDES).into_iter().flat_map(|it| it.split(','));
+    let keys = Vec::from_iter(stored.filter(|it| !mirror.is_overridden(it) && is_restored(it)));
+    if !keys.is_empty() {
+        lost.insert(STORED_OVERRIDES.to_owned(), keys.join(","));
+    }
 }
 
 fn known_generation(image: &Image, partition: TopicPartition) -> u32 {

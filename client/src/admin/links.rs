@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures_lite::future::zip;
 use inspect::links::{
     AlterLink, Lag, LinkAction, LinkStatus, LinksQuery, MirrorStatus, Obstacle, PartitionState,
     PartitionStatus, SyncReport,
@@ -200,13 +201,12 @@ impl Admin {
         let obstacles = if options.force {
             // Without these, the report has older figures and fewer obstacles.
             let stored = self.on_all_brokers(name, LinkAction::StoreProgress, STATUS_TIMEOUT);
-            let (_optional, before) =
-                futures_lite::future::zip(stored, self.link(name, topics)).await;
-            if let Ok(link) = &before {
-                self.check_own_transactions(link).await?;
-            }
+            let checked = self.check_own_transactions(name, topics);
+            let (_optional, (before, unchecked)) =
+                zip(stored, zip(self.link(name, topics), checked)).await;
+            let unchecked = unchecked?;
             self.alter_link(name, LinkAction::FinishPromotion(topics.clone(), None)).await?;
-            before.unwrap_or_default().obstacles
+            [before.unwrap_or_default().obstacles, unchecked].concat()
         } else {
             self.precheck(name, options).await?;
             self.alter_link(name, LinkAction::BeginPromotion(topics.clone())).await?;
@@ -240,43 +240,36 @@ impl Admin {
 
     /// After a quorum recovery has lost a promotion, transactions of this cluster can be open in
     /// its mirrors. A promotion would abort their records there, and they would commit the others.
-    async fn check_own_transactions(&self, link: &LinkStatus) -> Result<(), ClientError> {
-        let idle = unpromoted(link).filter(|it| {
-            ![PartitionState::Mirroring, PartitionState::Draining].contains(&it.1.state)
-        });
-        let mut idle = idle.peekable();
-        if idle.peek().is_none() {
-            return Ok(());
-        }
-        let idle = BTreeSet::from_iter(idle.map(|it| it.0));
-        let find = async {
-            for listing in self.list_transactions().await? {
-                if !["Ongoing", "PrepareCommit"].contains(&listing.state.as_str()) {
-                    continue;
-                }
-                let view = self.describe_transaction(&listing.id).await?;
-                for (topic, _) in view.partitions.iter().filter(|it| idle.contains(&*it.0)) {
-                    let open = self.open_transactions(topic).await?;
-                    if open
-                        .iter()
-                        .any(|it| it.producer_id == listing.producer_id && view.may_include(it))
-                    {
-                        return Ok(Some((listing.id, topic.clone())));
-                    }
-                }
+    ///
+    /// A failover must not depend on every broker, so those that cannot tell are only returned.
+    async fn check_own_transactions(
+        &self,
+        name: &str,
+        topics: &[String],
+    ) -> Result<Vec<Obstacle>, ClientError> {
+        let query = AlterLink { name: name.to_owned(), action: LinkAction::CheckTransactions };
+        let mut unchecked = Vec::new();
+        for (broker, report) in self.inspect_all(&query, STATUS_TIMEOUT).await? {
+            let open = report.map(|it| it.obstacles).unwrap_or_else(|error| {
+                let reason = format!("Its transactions could not be checked: {error}");
+                unchecked.push(Obstacle { subject: format!("broker {broker}"), reason });
+                Vec::new()
+            });
+            if let Some(it) =
+                open.iter().find(|it| topics.is_empty() || topics.contains(&it.subject))
+            {
+                let message = format!(
+                    "the transaction '{}' of this cluster is open in the mirror {}; let it end, or \
+                     abort it with 'corelog transaction abort'",
+                    it.reason, it.subject
+                );
+                return Err(ClientError::Rejected {
+                    code: ErrorCode::InvalidRequest,
+                    message: Some(message),
+                });
             }
-            Ok::<_, ClientError>(None)
-        };
-        // A failover must not depend on the transaction coordinators.
-        let Ok(Ok(Some((id, topic)))) = self.cluster.world().timeout(STATUS_TIMEOUT, find).await
-        else {
-            return Ok(());
-        };
-        let message = format!(
-            "the transaction '{id}' of this cluster has records in the mirror {topic}; let it end, \
-             or abort it with 'corelog transaction abort'"
-        );
-        Err(ClientError::Rejected { code: ErrorCode::InvalidRequest, message: Some(message) })
+        }
+        Ok(unchecked)
     }
 
     /// Once clients have moved, they fail if the promotion does not finish soon.

@@ -41,7 +41,7 @@ pub struct TransactionView {
 impl TransactionView {
     /// Whether `open`, of the same producer, may be a part of this transaction. The transaction
     /// lists a topic that was restored under another name by its old name.
-    pub(super) fn may_include(&self, open: &OpenTransaction) -> bool {
+    fn may_include(&self, open: &OpenTransaction) -> bool {
         self.partitions.contains(&open.partition)
             || self.producer_epoch == open.producer_epoch
                 && self.partitions.iter().any(|(_, index)| *index == open.partition.1)

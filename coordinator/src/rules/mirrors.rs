@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use metadata::control::DeleteTopic;
-use metadata::image::ConfigMap;
 use metadata::links::{
-    EPOCH_MARGIN, Link, LinkRecord, Mirror, MirrorEvent, MirrorPartition, MirrorState, Progress,
-    Promotion, Rewind, SOURCE_EPOCH_MAX, Stop, Truncation,
+    COPIED_CONFIGS, EPOCH_MARGIN, Link, LinkRecord, Mirror, MirrorEvent, MirrorPartition,
+    MirrorState, Progress, Promotion, Rewind, SOURCE_EPOCH_MAX, STORED_OVERRIDES, Stop, Truncation,
 };
 use metadata::recovery::awaits_log_ends;
+use metadata::remote::RestoredTopic;
 use metadata::{Record, Topic};
 use protocol::mutation::{self, Bug};
-use protocol::{ErrorCode, LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
+use protocol::{ErrorCode, LeaderEpoch, PartitionIndex, TopicId, TopicPartition, formats};
 
 use super::brokers::clock_epoch;
 use super::tiering::invalid;
@@ -102,24 +102,19 @@ impl Draft<'_> {
         }
     }
 
-    /// Keeps a link from lowering a retention that a recovery is about to set in `configs`.
-    pub(super) fn override_longer_retention(&mut self, id: TopicId, configs: &ConfigMap) {
-        let Some((known, topic)) = self.image.links().read_only(id).zip(self.image.topic(id))
-        else {
+    /// Adds the [`STORED_OVERRIDES`] of a topic. One that is restored gets them as a former mirror,
+    /// for its adoption.
+    pub(super) fn restore_overrides(&mut self, topic: &RestoredTopic) {
+        let stored = topic.configs.get(STORED_OVERRIDES);
+        let Some(stored) = stored.filter(|_| self.image.formats() >= formats::LINKS) else {
             return;
         };
-        let limit = |configs: &ConfigMap, key: &str| {
-            Some(configs.get(key)?.parse::<i64>().ok()?.cast_unsigned())
-        };
-        let mut mirror = known.clone();
-        for key in ["retention.bytes", "retention.ms"] {
-            if limit(configs, key) > limit(&topic.configs, key) && !mirror.is_overridden(key) {
-                mirror.overrides.push(key.to_owned());
-            }
-        }
-        if mirror != *known {
-            self.add_link_record(LinkRecord::Mirror(id, mirror));
-        }
+        let mut mirror =
+            self.image.links().mirror(topic.id).cloned().unwrap_or_else(Mirror::former);
+        let is_kept =
+            |key: &&str| mirror.is_overridden(key) || stored.split(',').any(|it| it == *key);
+        mirror.overrides = COPIED_CONFIGS.into_iter().filter(is_kept).map(str::to_owned).collect();
+        self.add_link_record(LinkRecord::Mirror(topic.id, mirror));
     }
 
     pub(super) fn on_mirror_event(
@@ -134,6 +129,11 @@ impl Draft<'_> {
         else {
             return;
         };
+        if let MirrorEvent::RaiseEpoch(above) = event
+            && self.image.partition(id.topic, id.index).is_some_and(awaits_log_ends)
+        {
+            return self.raise_waiting_epoch(id, above);
+        }
         match event {
             MirrorEvent::Progress(progress) => {
                 state.is_adopted &= progress.caught_up_end.is_none();

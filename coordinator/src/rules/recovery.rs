@@ -130,9 +130,11 @@ impl Draft<'_> {
     /// Makes the markers that were deferred since the recovery cover every epoch below `elected`.
     /// The logs may have higher epochs than the one in which the partition has waited.
     fn extend_markers(&mut self, id: TopicPartition, elected: LeaderEpoch) {
-        let waiting = self.image.partition(id.topic, id.index).map(|it| it.leader_epoch);
+        // The waiting epoch may have been raised since a marker was deferred.
+        let is_waiting = |epoch: i32| epoch > 0 && epoch % LEADER_EPOCH_STEP == 0;
         let leader_epoch = LeaderEpoch::new(elected.get() - 1).unwrap_or_default();
-        let markers = self.image.deferred_markers(id).filter(|it| Some(it.leader_epoch) == waiting);
+        let markers =
+            self.image.deferred_markers(id).filter(|it| is_waiting(it.leader_epoch.get()));
         for marker in markers.copied().collect::<Vec<_>>() {
             self.add_record(Record::MarkerDeferred(DeferredMarker { leader_epoch, ..marker }));
         }

@@ -3,13 +3,14 @@
 
 use metadata::config::TopicConfig;
 use metadata::image::ConfigMap;
+use metadata::links::STORED_OVERRIDES;
 use metadata::record::{PartitionRecord, Record, Resource};
 use metadata::recovery::{awaits_log_ends, waiting_epoch};
 use metadata::remote::objects::Namespace;
 use metadata::remote::{OFFSET_MAX, RemoteLog, RestoredPartition, RestoredTopic};
 use metadata::topic_name;
 use protocol::formats::{FORMATS, REMOTE_MANIFESTS};
-use protocol::{BrokerId, PartitionIndex, TopicId, TopicPartition};
+use protocol::{BrokerId, LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
 
 use super::recovery::epoch_after;
 use super::tiering::invalid;
@@ -20,6 +21,15 @@ use super::{CommandError, Draft, PARTITIONS_PER_REQUEST};
 const RESTORED_EPOCH_MAX: i32 = 1 << 30;
 const RESTORED_SEGMENT_BYTES_MAX: u64 = 1 << 33;
 const RESTORED_PARTS_MAX: u32 = 1 << 10;
+
+fn config_records(id: TopicId, configs: ConfigMap) -> impl Iterator<Item = Record> {
+    let resource = move || Resource::Topic(id);
+    configs.into_iter().map(move |(key, value)| Record::ConfigSet {
+        resource: resource(),
+        key,
+        value,
+    })
+}
 
 impl Draft<'_> {
     /// The settings are not checked against the cluster's defaults: the lost cluster ran with them.
@@ -43,6 +53,7 @@ impl Draft<'_> {
         }
         let (configs, assignments) = (self.restored_configs(topic)?, self.assign_missing(topic)?);
         self.add_record(Record::TopicCreated { topic: id, name: topic.name.clone() });
+        self.restore_overrides(topic);
         self.set_configs(id, configs);
         self.restore_partitions(topic, assignments, now_ms);
         Ok(())
@@ -58,8 +69,12 @@ impl Draft<'_> {
         }
         let (configs, assignments) = (self.restored_configs(topic)?, self.assign_missing(topic)?);
         // The checkpoints show that the lost metadata had this level, so every node supports it.
-        self.set_feature(FORMATS, self.image.formats().max(REMOTE_MANIFESTS));
-        self.override_longer_retention(topic.id, &configs);
+        let needed = config_records(topic.id, configs.clone()).map(|it| it.formats());
+        self.set_feature(
+            FORMATS,
+            needed.fold(self.image.formats().max(REMOTE_MANIFESTS), i16::max),
+        );
+        self.restore_overrides(topic);
         self.set_configs(topic.id, configs);
         self.raise_waiting_epochs(topic);
         self.restore_partitions(topic, assignments, now_ms);
@@ -69,18 +84,27 @@ impl Draft<'_> {
     /// The store orders a partition's objects by leader epoch. If the replicas are empty, nothing
     /// else shows the epochs that an earlier recovery from a newer backup has used.
     fn raise_waiting_epochs(&mut self, topic: &RestoredTopic) {
-        let existing = self.image.topic(topic.id).into_iter().flat_map(|it| it.indexed());
-        let raised = existing.zip(&topic.partitions).filter_map(|((index, partition), stored)| {
-            let is_behind =
-                awaits_log_ends(partition) && stored.leader_epoch > partition.leader_epoch;
-            Some(Record::Partition(PartitionRecord {
-                leader_epoch: waiting_epoch(stored.leader_epoch)
-                    .filter(|_| is_behind && is_in_range(stored))?,
-                partition_epoch: partition.partition_epoch.checked_add(1)?,
-                ..partition.to_record(topic.id, index)
-            }))
-        });
-        raised.collect::<Vec<_>>().into_iter().for_each(|record| self.add_record(record));
+        let indexes = (0..=i32::MAX).filter_map(PartitionIndex::new);
+        for (index, stored) in indexes.zip(&topic.partitions).filter(|it| is_in_range(it.1)) {
+            self.raise_waiting_epoch(
+                TopicPartition { topic: topic.id, index },
+                stored.leader_epoch,
+            );
+        }
+    }
+
+    /// Makes a partition that waits for its first election do so in an epoch above `used`.
+    pub(super) fn raise_waiting_epoch(&mut self, id: TopicPartition, used: LeaderEpoch) {
+        let partition = self.image.partition(id.topic, id.index);
+        let raised =
+            partition.filter(|it| awaits_log_ends(it) && it.leader_epoch < used).and_then(|it| {
+                Some(PartitionRecord {
+                    leader_epoch: waiting_epoch(used)?,
+                    partition_epoch: it.partition_epoch.checked_add(1)?,
+                    ..it.to_record(id.topic, id.index)
+                })
+            });
+        raised.into_iter().for_each(|it| self.add_record(Record::Partition(it)));
     }
 
     /// From which objects the partitions of a topic can be recovered, if from any.
@@ -108,14 +132,13 @@ impl Draft<'_> {
     }
 
     fn restored_configs(&self, topic: &RestoredTopic) -> Result<ConfigMap, CommandError> {
-        let configs = topic.configs.iter().map(|(key, value)| (key.clone(), Some(value.clone())));
+        let configs = topic.configs.iter().filter(|it| it.0 != STORED_OVERRIDES);
+        let configs = configs.map(|(key, value)| (key.clone(), Some(value.clone())));
         self.check_configs(&configs.collect::<Vec<_>>())
     }
 
     pub(super) fn set_configs(&mut self, id: TopicId, configs: ConfigMap) {
-        for (key, value) in configs {
-            self.add_record(Record::ConfigSet { resource: Resource::Topic(id), key, value });
-        }
+        config_records(id, configs).for_each(|it| self.add_record(it));
     }
 
     /// Validates the partitions that the topic lacks, and assigns as many as one request may add.

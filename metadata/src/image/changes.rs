@@ -38,7 +38,9 @@ impl Changes {
         let restorable = before.deleted_topics().map(|it| &it.topic);
         changes.purged.extend(restorable.filter(|it| !after.keeps_logs_of(it.id)).cloned());
         for topic in after.topics() {
-            if before.links.mirror(topic.id) != after.links.mirror(topic.id) {
+            if before.links.mirror(topic.id) != after.links.mirror(topic.id)
+                || before.links.is_paused(topic.id) != after.links.is_paused(topic.id)
+            {
                 changes.configs.insert(topic.id);
             }
             let known = before.topic(topic.id);
@@ -91,6 +93,11 @@ impl Changes {
                 }
             }
             Record::Link(LinkRecord::Mirror(topic, _)) => _ = self.configs.insert(*topic),
+            Record::Link(LinkRecord::Link(name, Some(link))) => {
+                let mirrors = image.links().mirrors_of(name).map(|it| it.0);
+                self.configs
+                    .extend(mirrors.filter(|it| image.links().is_paused(*it) != link.is_paused));
+            }
             Record::BrokerRegistered(broker) => self.note_broker(image, broker),
             Record::TopicCreated { .. }
             | Record::DiskStateChanged { .. }

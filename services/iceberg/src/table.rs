@@ -143,6 +143,11 @@ impl Table {
                     topic_id: id.to_string(),
                     partitions,
                     copies: topic.copies.clone(),
+                    resyncs: topic
+                        .resyncs
+                        .iter()
+                        .filter_map(|(index, it)| Some((*index, it.last()?.0)))
+                        .collect(),
                     complete_ms: world.wall_ms(),
                     ..Offsets::default()
                 };
@@ -188,6 +193,8 @@ impl Table {
                             .offset
                             .unwrap_or(0),
                     );
+                    let resync = topic.resyncs.get(&index).and_then(|it| it.last());
+                    offsets.resyncs.extend(resync.map(|it| (index, it.0)));
                 }
                 offsets.seek(index, end);
             }

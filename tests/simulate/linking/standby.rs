@@ -1,7 +1,9 @@
 //! Schedules in which a standby with an object store mirrors a source, and loses its metadata.
 //!
-//! Topics and partitions are added, and mirrors are copied again or promoted, between a backup and
-//! a quorum recovery. At the end the standby is lost and restored. After each step it must have
+//! Topics and partitions are added, settings change on either side, the source loses its records,
+//! and mirrors are copied again or promoted, between a backup and a quorum recovery.
+//!
+//! At the end the standby is lost and restored. After each step it must have
 //! every record of the tiered topics, also those that the source has deleted, and the latest value
 //! of each key of the compacted one.
 
@@ -14,6 +16,7 @@ use coordinator::{Quorum, RecoveryOptions};
 use futures_lite::future::zip;
 use inspect::links::{LinkAction, LinkSettings, PartitionState, SourceAccess};
 use metadata::backup::Backup;
+use protocol::BrokerId;
 use runtime::sim::{Sim, SimObjects};
 use runtime::{ObjectStore, World};
 
@@ -27,9 +30,12 @@ use crate::machines::{ClusterNode, QUORUM, coordinator_config};
 /// The value of `--only` that selects these schedules.
 pub(crate) const STANDBY: &str = "standby";
 const KEYED: &str = "keyed";
+/// Compacted at first, with a key for each record; later not compacted, with one key.
+const HISTORY: &str = "history";
+const TIERED: &[(&str, &str)] = &[("segment.ms", "500"), ("retention.ms", "-1")];
 const KEYS: u64 = 4;
 
-/// The value of each key in a partition. In the tiered topics, each record has a key of its own.
+/// The value of each key in a partition. Outside [`KEYED`], a record's value serves as its key.
 type State = BTreeMap<u64, u64>;
 
 struct Schedule {
@@ -37,8 +43,10 @@ struct Schedule {
     source: Site,
     standby: Site,
     objects: SimObjects,
-    /// Whether the mirrors keep the records that the source deletes.
+    /// Whether the link makes its mirrors keep the records that the source deletes.
     is_archive: bool,
+    has_history: bool,
+    has_lost_source: bool,
     backups: Vec<Backup>,
     expected: BTreeMap<String, Vec<State>>,
     written: u64,
@@ -49,9 +57,19 @@ pub(crate) async fn simulate(sim: Sim, world: World) -> Totals {
     let standby = Site::with_store(&sim, &world, 2, Some(objects.clone()));
     let (source, standby) = zip(Site::start(&sim, &world, 1), standby).await;
     let (is_archive, backups, expected) =
-        (!world.random().is_multiple_of(3), Vec::new(), BTreeMap::new());
-    let mut this =
-        Schedule { world, source, standby, objects, is_archive, backups, expected, written: 0 };
+        (world.random().is_multiple_of(2), Vec::new(), BTreeMap::new());
+    let mut this = Schedule {
+        world,
+        source,
+        standby,
+        objects,
+        is_archive,
+        has_history: false,
+        has_lost_source: false,
+        backups,
+        expected,
+        written: 0,
+    };
     this.link().await;
     for _ in 0..4 + this.draw(4) {
         this.write(false, None).await;
@@ -62,13 +80,15 @@ pub(crate) async fn simulate(sim: Sim, world: World) -> Totals {
     // The object store does not show a topic or a partition without records.
     this.write(false, None).await;
     this.until_copied().await;
+    // The store does not have it, and a lost promotion keeps the backup's cleanup policy.
+    this.expected.remove(HISTORY);
     if this.draw(2) == 0 {
         this.lose_promotion().await;
     }
     this.until_uploaded().await;
     this.standby.kill_all();
     let new = Site::with_store(&sim, &this.world, 3, Some(this.objects.clone())).await;
-    this.restore(&new, Vec::new()).await;
+    this.restore(&new, this.expected.keys().cloned().collect()).await;
     this.check(&new).await;
     let failed = [this.source, this.standby, new].map(|it| it.machines.take_failed()).concat();
     assert!(failed.is_empty(), "{failed:?}");
@@ -78,6 +98,47 @@ pub(crate) async fn simulate(sim: Sim, world: World) -> Totals {
 impl Site {
     fn kill_all(&self) {
         self.nodes.iter().for_each(|it| self.machines.sim.kill(it.machine()));
+    }
+
+    async fn set_config(&self, topic: &str, key: &str, value: &str) {
+        let changes = [client::ConfigChange::Set(key.into(), value.into())];
+        eventually(&self.world, key, async || self.admin.alter_configs(topic, &changes).await)
+            .await;
+    }
+
+    async fn back_up(&self) -> Backup {
+        let broker = self.nodes[1];
+        let admin = admin_at(&self.machines.sim.world(broker.machine()), broker).await;
+        let ClusterNode::Broker(id) = broker else { panic!("{broker:?} is not a broker") };
+        back_up(&self.world, &admin, id.into()).await
+    }
+
+    /// Loses the disk of the coordinator `id`, or all disks, and recovers from `backup`.
+    async fn recover(&self, id: u8, backup: Backup, loses_all: bool) {
+        let Self { machines, nodes, world, .. } = self;
+        self.kill_all();
+        for node in if loses_all { &nodes[..] } else { &nodes[..1] } {
+            machines.sim.replace_disk(node.machine(), world.random());
+        }
+        // Each recovery has a generation of its own only if the clock has reached the next minute.
+        world.sleep(60 * SECOND).await;
+        let brokers = (3 * id - 2..=3 * id).filter_map(|it| BrokerId::new(it.into()));
+        let lost_brokers = brokers.filter(|_| loses_all).collect();
+        let options = RecoveryOptions {
+            backup: Some(backup),
+            lost_brokers,
+            apply: true,
+            ..Default::default()
+        };
+        let mut config = coordinator_config(id);
+        let address = ClusterNode::Coordinator(id).address(QUORUM).to_string();
+        config.quorum = Quorum::alone(id.into(), address);
+        let machine = machines.sim.world(nodes[0].machine());
+        coordinator::recover(&machine, &config, options).await.expect("the backup is valid");
+        machines.sim.kill(nodes[0].machine());
+        nodes.iter().for_each(|it| machines.start(*it));
+        world.sleep(8 * SECOND).await;
+        self.until_whole().await;
     }
 
     /// The committed state of a partition, once no transaction is open in it.
@@ -93,10 +154,15 @@ impl Site {
         let number = |bytes: &[u8]| u64::from_be_bytes(*bytes.first_chunk().expect("a number"));
         let mut state = State::new();
         while consumer.position(topic, partition) < end {
-            assert!(self.world.now().since(began) < 60 * SECOND, "{topic} cannot be read");
+            assert!(
+                self.world.now().since(began) < 60 * SECOND,
+                "{topic}:{partition} stays at {:?} of {end:?}",
+                consumer.position(topic, partition)
+            );
             let fetched = consumer.poll(SECOND / 10).await.expect("valid batches");
             for record in fetched.iter().flat_map(client::Fetched::records) {
-                let key = number(record.key.expect("a key"));
+                let key =
+                    number(if topic == KEYED { record.key } else { record.value }.expect("a key"));
                 match record.value {
                     Some(value) => state.insert(key, number(value)),
                     None => state.remove(&key),
@@ -119,7 +185,14 @@ impl Schedule {
 
     async fn link(&mut self) {
         self.add_topic(KEYED.to_owned(), COMPACTED).await;
-        self.add_topic("tiered".to_owned(), &[("segment.ms", "500")]).await;
+        self.add_topic(HISTORY.to_owned(), &[&COMPACTED[..2], &COMPACTED[3..]].concat()).await;
+        self.add_topic("tiered".to_owned(), TIERED).await;
+        // The mirror starts at an offset above all that it has after a loss of the source.
+        for _ in 0..20 {
+            self.write(false, None).await;
+        }
+        self.trim_source().await;
+        self.expected.insert("tiered".to_owned(), vec![State::new()]);
         let tiered = [("remote.storage.enable", "true"), ("local.retention.ms", "500")];
         let configs = tiered.into_iter().chain(self.is_archive.then_some(("retention.ms", "-1")));
         let bootstrap = self.source.bootstrap.clone();
@@ -150,7 +223,8 @@ impl Schedule {
                 let key = if is_keyed { self.world.random() % KEYS } else { self.written };
                 let value =
                     (!is_keyed || !self.world.random().is_multiple_of(3)).then_some(self.written);
-                let (key_bytes, bytes) = (key.to_be_bytes(), value.map(u64::to_be_bytes));
+                let sent_key = if topic == HISTORY && self.has_history { 0 } else { key };
+                let (key_bytes, bytes) = (sent_key.to_be_bytes(), value.map(u64::to_be_bytes));
                 let record = Record::to(topic).partition(partition).key(&key_bytes);
                 let record = Record { value: bytes.as_ref().map(|it| &it[..]), ..record };
                 let sent = producer.unwrap_or(&plain).send(record).await.expect("it is valid");
@@ -164,13 +238,13 @@ impl Schedule {
     }
 
     async fn step(&mut self) {
-        let step = self.draw(9);
+        let step = self.draw(12);
         tracing::info!(step, "the next step");
         match step {
             0 => self.back_up().await,
             1 => {
                 let name = format!("tiered-{}", self.written);
-                self.add_topic(name, &[("segment.ms", "500")]).await;
+                self.add_topic(name, TIERED).await;
             }
             2 => {
                 let index = self.draw(self.expected.len() as u64) as usize;
@@ -179,8 +253,11 @@ impl Schedule {
                 let added = self.source.admin.create_partitions(topic, partitions.len() as i32);
                 added.await.expect("the cluster is healthy");
             }
-            3 | 4 if self.is_archive => {
+            3 | 4 => {
                 self.until_copied().await;
+                for topic in self.tiered().filter(|_| !self.is_archive) {
+                    self.standby.set_config(topic.0, "retention.ms", "-1").await;
+                }
                 self.until_uploaded().await;
                 self.trim_source().await;
             }
@@ -194,6 +271,21 @@ impl Schedule {
                 self.standby.set_paused(false).await;
             }
             6 => self.standby.disrupt().await,
+            7 => {
+                self.source.set_config(HISTORY, "cleanup.policy", "delete").await;
+                self.has_history = true;
+                for _ in 0..4 {
+                    self.write(false, None).await;
+                    self.world.sleep(SECOND).await;
+                }
+            }
+            8 => {
+                let backup = self.source.back_up().await;
+                self.source.recover(1, backup, true).await;
+                self.has_lost_source = true;
+                self.expected.values_mut().flatten().for_each(State::clear);
+                self.write(false, None).await;
+            }
             _ => {
                 self.recover().await;
                 self.standby.set_paused(false).await;
@@ -201,8 +293,12 @@ impl Schedule {
         }
     }
 
+    fn tiered(&self) -> impl Iterator<Item = (&String, &Vec<State>)> {
+        self.expected.iter().filter(|it| it.0.starts_with("tiered"))
+    }
+
     async fn trim_source(&self) {
-        for (topic, partitions) in self.expected.iter().filter(|it| it.0 != KEYED) {
+        for (topic, partitions) in self.tiered() {
             for partition in 0..partitions.len() as i32 {
                 let delete =
                     async || self.source.admin.delete_records(topic, partition, None).await;
@@ -212,9 +308,7 @@ impl Schedule {
     }
 
     async fn back_up(&mut self) {
-        let broker = self.standby.nodes[1];
-        let admin = admin_at(&self.standby.machines.sim.world(broker.machine()), broker).await;
-        self.backups.push(back_up(&self.world, &admin, 4).await);
+        self.backups.push(self.standby.back_up().await);
     }
 
     async fn until_uploaded(&self) {
@@ -224,22 +318,8 @@ impl Schedule {
     /// Recovers the standby's quorum from any of its backups.
     async fn recover(&self) {
         self.until_uploaded().await;
-        let (Site { machines, nodes, .. }, id) = (&self.standby, 2);
-        self.standby.kill_all();
-        machines.sim.replace_disk(nodes[0].machine(), self.world.random());
-        // Each recovery has a generation of its own only if the clock has reached the next minute.
-        self.world.sleep(60 * SECOND).await;
         let backup = self.backups[self.draw(self.backups.len() as u64) as usize].clone();
-        let options = RecoveryOptions { backup: Some(backup), apply: true, ..Default::default() };
-        let mut config = coordinator_config(id);
-        let address = ClusterNode::Coordinator(id).address(QUORUM).to_string();
-        config.quorum = Quorum::alone(id.into(), address);
-        let machine = machines.sim.world(nodes[0].machine());
-        coordinator::recover(&machine, &config, options).await.expect("the backup is valid");
-        machines.sim.kill(nodes[0].machine());
-        nodes.iter().for_each(|it| machines.start(*it));
-        self.world.sleep(8 * SECOND).await;
-        self.standby.until_whole().await;
+        self.standby.recover(2, backup, false).await;
     }
 
     async fn restore(&self, site: &Site, topics: Vec<String>) {
@@ -269,8 +349,11 @@ impl Schedule {
                     self.standby.alter(LinkAction::Alter(Box::new(settings))).await;
                 }
             }
-            if link.topics.iter().any(|it| it.state == PartitionState::Stale) {
-                self.standby.alter(LinkAction::Resync(vec![KEYED.to_owned()])).await;
+            for topic in &link.topics {
+                let is_lost = topic.state == PartitionState::Diverged && self.has_lost_source;
+                if is_lost || topic.state == PartitionState::Stale {
+                    self.standby.alter(LinkAction::Resync(vec![topic.name.clone()])).await;
+                }
             }
             let copied = link.topics.iter().flat_map(|it| &it.partitions).filter(|it| {
                 it.state == PartitionState::Mirroring && it.lag.lag_ms.is_some_and(|it| it < 1_500)

@@ -4,10 +4,13 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use metadata::Image;
 use metadata::control::{Command, LogEnd};
+use metadata::links::{LinkCommand, MirrorEvent};
 use metadata::recovery::{awaits_log_ends, generation, missing_brokers};
 use metadata::topic_name::is_internal;
-use protocol::{BrokerId, LeaderEpoch};
+use protocol::mutation::{self, Bug};
+use protocol::{BrokerId, LeaderEpoch, TopicPartition};
 use runtime::ShardId;
 use storage::Log;
 
@@ -62,8 +65,14 @@ pub(super) async fn report(shard: Rc<Shard>) {
             let ends = shard.on(id, move |target_shard: Rc<Shard>| async move {
                 log_ends(&target_shard, only_internal)
             });
-            for logs in ends.await.unwrap_or_default().chunks(LOGS_PER_COMMAND) {
-                let command = Command::ReportLogEnds { broker, logs: logs.to_vec() };
+            let (logs, raises) = ends.await.unwrap_or_default();
+            let logs = logs
+                .chunks(LOGS_PER_COMMAND)
+                .map(|it| Command::ReportLogEnds { broker, logs: it.to_vec() });
+            let raises = raises
+                .chunks(LOGS_PER_COMMAND)
+                .map(|it| Command::Link(String::new(), LinkCommand::Report(it.to_vec())));
+            for command in logs.chain(raises) {
                 if let Err(error) = shard.decide(command).await {
                     tracing::warn!(%error, "failed to report log end offsets; retrying");
                 }
@@ -73,23 +82,36 @@ pub(super) async fn report(shard: Rc<Shard>) {
     }
 }
 
-fn log_ends(shard: &Shard, only_internal: bool) -> Vec<LogEnd> {
+type Raise = (TopicPartition, LeaderEpoch, MirrorEvent);
+
+/// The report of a mirror has only the epochs of its batches. If its log has begun a higher epoch
+/// than the one in which the partition waits, that one must be raised first.
+fn raise(image: &Image, log: &Log) -> Option<Raise> {
+    let (id, begun) = (log.partition(), log.leader_epoch()?);
+    let waiting =
+        image.links().partition(id).and(image.partition(id.topic, id.index))?.leader_epoch;
+    let is_behind = waiting < begun && !mutation::on(Bug::StandbyEpochLowered);
+    is_behind.then_some((id, waiting, MirrorEvent::RaiseEpoch(begun)))
+}
+
+fn log_ends(shard: &Shard, only_internal: bool) -> (Vec<LogEnd>, Vec<Raise>) {
     let (image, broker) = (shard.view.image(), shard.node.broker_id);
-    let Some(registration) = image.broker(broker) else { return Vec::new() };
+    let Some(registration) = image.broker(broker) else { return Default::default() };
     let reports_start = image.formats() >= protocol::formats::REPLICATED_LOG_START;
     let is_waiting = |log: &Log| {
         let id = log.partition();
         image.partition(id.topic, id.index).is_some_and(awaits_log_ends)
             && (!only_internal || image.topic(id.topic).is_some_and(|it| is_internal(&it.name)))
     };
-    let logs = shard.store.logs().into_iter().filter(is_waiting).map(|log| {
+    let waiting = Vec::from_iter(shard.store.logs().into_iter().filter(is_waiting));
+    let logs = waiting.iter().filter(|log| raise(&image, log).is_none()).map(|log| {
         // An offline log cannot be read, so any other replica is a better leader.
         let is_usable = !log.is_offline();
         LogEnd {
             partition: log.partition(),
             broker,
             broker_epoch: registration.epoch,
-            leader_epoch: newest_epoch(&image, &log)
+            leader_epoch: newest_epoch(&image, log)
                 .filter(|_| is_usable)
                 .unwrap_or(LeaderEpoch::ZERO),
             start: if reports_start { log.log_start_offset().get() } else { 0 },
@@ -99,13 +121,13 @@ fn log_ends(shard: &Shard, only_internal: bool) -> Vec<LogEnd> {
                 && !shard.loss.doubtful.contains(&log.partition()),
         }
     });
-    logs.collect()
+    (logs.collect(), waiting.iter().filter_map(|log| raise(&image, log)).collect())
 }
 
 /// The newest epoch whose start is still in the log. An epoch without records counts, because its
 /// leader may have committed older records in it; an epoch that was truncated away does not.
 /// Nor does one from before a mirror's promotion, because batches of lower epochs can follow it.
-fn newest_epoch(image: &metadata::Image, log: &Log) -> Option<LeaderEpoch> {
+fn newest_epoch(image: &Image, log: &Log) -> Option<LeaderEpoch> {
     let mirror = image.links().partition(log.partition());
     let is_own =
         |epoch| mirror.is_none_or(|it| it.promotion.as_ref().is_some_and(|it| it.epoch <= epoch));

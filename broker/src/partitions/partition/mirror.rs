@@ -24,13 +24,21 @@ const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 const COMPACTION_DELAY_MS: u64 = 60_000;
 
 /// The configs of a read-only mirror arrive later than its records, so applying them at once could
-/// delete what the source keeps. Its log start offset follows the source's instead.
-pub(crate) fn mirror_config(mut config: TopicConfig, mirror: &Mirror) -> TopicConfig {
+/// delete what the source keeps. Its log start offset follows the source's instead. A link that a
+/// quorum recovery has paused may have much older configs.
+pub(crate) fn mirror_config(
+    mut config: TopicConfig,
+    mirror: &Mirror,
+    is_paused: bool,
+) -> TopicConfig {
     if !mirror.has_own_retention() {
         (config.retention_ms, config.retention_bytes) = (None, None);
     }
     if !mirror.is_overridden("cleanup.policy") {
         config.compaction_delay_ms = COMPACTION_DELAY_MS;
+    }
+    if is_paused && !mutation::on(Bug::StandbyCompactsWhilePaused) {
+        config.compaction_delay_ms = u64::MAX;
     }
     config
 }

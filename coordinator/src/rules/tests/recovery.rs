@@ -2,6 +2,7 @@
 
 use metadata::events::{administrative_events, partition_events};
 use metadata::recovery::{first_image, generation, next_generation};
+use metadata::remote::{RestoredPartition, RestoredTopic, TieringCommand};
 use protocol::{LeaderEpoch, PartitionIndex};
 
 use super::*;
@@ -139,4 +140,16 @@ fn unclean_election_does_not_bypass_the_reports() {
     let (mut cluster, _) = recovered(&[]);
     let (code, _) = expect_error(cluster.elect(Election::Unclean));
     assert_eq!(code, ErrorCode::EligibleLeadersNotAvailable);
+}
+
+#[test]
+fn rolling_forward_raises_the_format_level_for_the_lost_configs() {
+    let (mut cluster, id) = recovered(&[]);
+    let configs = [("iceberg.enable".to_owned(), "true".to_owned())].into();
+    let (name, partitions) = ("t".to_owned(), vec![RestoredPartition::default()]);
+    let topic = RestoredTopic { id: id.topic, name, replication_factor: 3, configs, partitions };
+    assert!(cluster.image.formats() < protocol::formats::ICEBERG);
+    cluster.run(Command::Tiering(TieringCommand::RollForward(topic)));
+    assert_eq!(cluster.image.formats(), protocol::formats::ICEBERG);
+    assert!(cluster.image.topic(id.topic).unwrap().configs.contains_key("iceberg.enable"));
 }

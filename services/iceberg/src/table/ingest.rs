@@ -114,6 +114,7 @@ impl Table {
         };
         ingest.check_partitions();
         let is_copied_again = ingest.check_copies();
+        let is_resynced = ingest.check_resyncs();
         let is_behind = !ingest.read_all().await?;
         ingest.close_file().await?;
         ingest.check_tombstones();
@@ -128,7 +129,7 @@ impl Table {
             .iter()
             .map(|(index, end)| (end - positions[*index as usize].offset).max(0).unsigned_abs())
             .sum();
-        if *positions != before || is_copied_again {
+        if *positions != before || is_copied_again || is_resynced {
             properties.bad_records += bad_records;
             self.add_deletes(&mut changes, false).await?;
             self.commit(changes).await?;
@@ -196,6 +197,29 @@ impl Ingest<'_> {
         is_changed
     }
 
+    /// A resync can replace records with others of the same leader epoch, which no fetch reports.
+    /// Returns whether the table has taken note of one.
+    fn check_resyncs(&mut self) -> bool {
+        let mut is_noted = false;
+        for (partition, resyncs) in &self.topic.resyncs {
+            let offsets = &mut self.table.metadata.properties.offsets;
+            let known = offsets.resyncs.get(partition).copied();
+            let mut new = resyncs.iter().filter(|it| Some(it.0) > known);
+            let position = offsets.partitions.get(*partition as usize);
+            match (new.next(), resyncs.last()) {
+                (Some((_, from)), _) if position.is_some_and(|it| it.offset > *from) => {
+                    self.truncated.insert(*partition, LogPosition::at(*from));
+                }
+                (Some(_), Some((epoch, _))) => {
+                    offsets.resyncs.insert(*partition, *epoch);
+                    is_noted = true;
+                }
+                _ => {}
+            }
+        }
+        is_noted
+    }
+
     fn is_over(&self) -> bool {
         // A turn rather ends early with a full file, which no merge has to rewrite.
         let is_full = self
@@ -212,7 +236,7 @@ impl Ingest<'_> {
         // In random order, so that no leader and no partition can starve the others.
         let (world, mut by_leader) =
             (self.table.writer.world.clone(), BTreeMap::<_, Vec<_>>::new());
-        for it in &self.view.partitions {
+        for it in self.view.partitions.iter().filter(|it| !self.truncated.contains_key(&it.index)) {
             by_leader.entry(it.leader).or_default().push(it.index);
         }
         let mut groups = Vec::from_iter(

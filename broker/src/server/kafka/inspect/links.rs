@@ -55,6 +55,7 @@ pub(super) async fn alter(
         LinkAction::SyncTopics
         | LinkAction::SyncGroups
         | LinkAction::CheckGroups
+        | LinkAction::CheckTransactions
         | LinkAction::StoreProgress => {
             return admin::apply(&request.shard, name, action).await;
         }

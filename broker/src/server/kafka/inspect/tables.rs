@@ -37,7 +37,17 @@ pub(super) async fn report(
         let mirrored = topic.indexed().map_while(|(index, _)| {
             links.partition(TopicPartition { topic: topic.id, index }).filter(|_| upsert)
         });
+        let resyncs = topic.indexed().filter_map(|(index, _)| {
+            let state = links.partition(TopicPartition { topic: topic.id, index })?;
+            // A promotion replaces nothing, but its epoch must be known before a later adoption.
+            let promotion = state.promotion.as_ref().map(|it| it.epoch);
+            let resyncs = state.rewinds.iter().map(|it| {
+                (it.epoch.get(), if Some(it.epoch) == promotion { i64::MAX } else { it.offset })
+            });
+            (!state.rewinds.is_empty()).then(|| (index.get(), resyncs.collect()))
+        });
         topics.push(TableTopic {
+            resyncs: resyncs.collect(),
             link: links.read_only(topic.id).map(|it| it.link.clone()),
             copies: mirrored.map(|it| it.truncation.map_or(0, |it| it.epoch.get())).collect(),
             name: topic.name.to_string(),
