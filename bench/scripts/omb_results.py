@@ -15,6 +15,8 @@ from launcher import ROOT
 
 CORELOG, KAFKA = "Corelog", "Apache Kafka"
 JAVA, BENCH_RUN = "Java clients", "bench run"
+# The Java clients on three brokers.
+REPLICATED = "Java clients, three replicas"
 # A longer `bench run`, which only the sample report uses.
 SAMPLE = "sample"
 # The workload files, and the stretch target for Corelog's CPU divided by Kafka's on each.
@@ -22,6 +24,9 @@ WORKLOADS = {"16-partitions-50k": 0.35, "100-partitions-20k": 0.25, "2000-partit
 FIRST = next(iter(WORKLOADS))
 # The first workload at a rate at which the clients and the broker do not compete for two cores.
 LIGHT = "16-partitions-5k"
+REPLICATED_WORKLOADS = ["100-partitions-20k", LIGHT]
+# Above this share of the machine's CPU time, latency is mostly the wait for a core.
+SATURATED = 0.85
 GENERATOR_TARGET = 0.33
 # The figures on which both clients should agree, and by what fraction they may differ.
 AGREEMENT = [("publish rate, records/s", "aggregatedPublishRate", 0.05),
@@ -103,7 +108,7 @@ class Results:
             sides = list(zip(*pairs))
             ratios = [cores(ours) / cores(theirs) for ours, theirs in pairs]
             title = pairs[0][0]["workload"]
-            both = lambda field: " / ".join(number(middle(runs, field)) for runs in sides)
+            both = lambda field: " / ".join(self.latency(runs, field) for runs in sides)
             rows.append([title, str(len(pairs)),
                          " / ".join(f"{median(map(cores, runs)):.2f}" for runs in sides),
                          f"**{median(ratios):.2f}** ({min(ratios):.2f} to {max(ratios):.2f})",
@@ -122,6 +127,33 @@ class Results:
         header = ["Workload", "Pairs", "Broker CPU, cores", "Ratio", "Stretch target", "Publish p99, ms",
                   "End-to-end p50, ms"]
         return table(text, header, rows) + (["\n".join(notes)] if notes else []) + self.distortions()
+
+    def latency(self, runs, field):
+        """Returns the median of a latency, unless the runs saturated the machine."""
+        load = median((run["brokerCpuSeconds"] + run["generatorCpuSeconds"]) / run["durationSeconds"] for run in runs)
+        is_behind = middle(runs, "aggregatedConsumeRate") < 0.95 * runs[0]["producerRate"]
+        return "saturated" if is_behind or load > SATURATED * self.conditions["cpus"] else number(middle(runs, field))
+
+    def replicated(self):
+        rows = []
+        for name in reversed(REPLICATED_WORKLOADS):
+            pairs = list(zip(self.select(name, CORELOG, REPLICATED), self.select(name, KAFKA, REPLICATED)))
+            if not pairs:
+                continue
+            both = lambda cell: " / ".join(map(cell, zip(*pairs)))
+            ratios = [cores(ours) / cores(theirs) for ours, theirs in pairs]
+            rows.append([pairs[0][0]["workload"], str(len(pairs)),
+                         both(lambda runs: number(middle(runs, "aggregatedConsumeRate"))),
+                         both(lambda runs: f"{median(map(cores, runs)):.2f}"),
+                         f"**{median(ratios):.2f}** ({min(ratios):.2f} to {max(ratios):.2f})",
+                         both(lambda runs: self.latency(runs, "aggregatedPublishLatency99pct")),
+                         both(lambda runs: self.latency(runs, "aggregatedEndToEndLatency50pct"))])
+        text = ("With three brokers, three replicas and `min.insync.replicas=2`, the CPU time is that of all "
+                "nodes, including Corelog's three coordinators. A system is saturated if it falls behind, or "
+                f"if it and the clients use more than {SATURATED * 100:.0f} % of the machine.")
+        header = ["Workload", "Pairs", "Consumed, records/s", "CPU, cores", "Ratio", "Publish p99, ms",
+                  "End-to-end p50, ms"]
+        return table(text, header, rows)
 
     def distortions(self):
         rows = []
@@ -174,7 +206,7 @@ class Results:
     def publish(self, binary, parts):
         """Stores the results, writes the tables of `parts` into the page, and renders the sample report."""
         if "brokers" in parts:
-            self.publish_section("omb", RESULTS, ["brokers"])
+            self.publish_section("omb", RESULTS, ["brokers", "replicated"])
         if {"generator", "agreement"} <= set(parts) and self.compared():
             self.publish_section("omb-generator", GENERATOR_RESULTS, ["generator", "agreement"])
             self.sample_report(binary)

@@ -83,7 +83,7 @@ final class Clients {
     }
 
     /** Produces for the given times, in seconds, and returns the fields of a result file. */
-    Map<String, Object> run(String brokerPid, int warmUp, int duration) throws Exception {
+    Map<String, Object> run(String[] brokerPids, int warmUp, int duration) throws Exception {
         await("the assignment of all partitions", () -> assigned.size() == consumers.size()
                 && assigned.values().stream().reduce(0, Integer::sum) == number("partitionsPerTopic"));
         int threads = Math.min(producers.size(), Runtime.getRuntime().availableProcessors());
@@ -113,7 +113,7 @@ final class Clients {
         result.put("consumersPerTopic", consumers.size());
         result.put("producerRate", number("producerRate"));
         result.put("warmupSeconds", warmUp);
-        measurement.measure(duration, brokerPid, result);
+        measurement.measure(duration, brokerPids, result);
 
         producing = false;
         for (Thread sender : senders) {

@@ -72,7 +72,7 @@ final class Measurement {
     }
 
     /** Measures for the given time and adds the fields to `result`. */
-    void measure(int seconds, String brokerPid, Map<String, Object> result) throws Exception {
+    void measure(int seconds, String[] brokerPids, Map<String, Object> result) throws Exception {
         List<Latency> latencies = List.of(publish, delay, endToEnd);
         for (Latency latency : latencies) {
             latency.recorder.reset();
@@ -82,18 +82,18 @@ final class Measurement {
         long compileMillis = compiler.getTotalCompilationTime();
         result.put("startTimeMs", System.currentTimeMillis());
         Map<String, List<Number>> series = new LinkedHashMap<>();
-        Sample first = sample(brokerPid);
+        Sample first = sample(brokerPids);
         Sample last = first;
         for (int left = seconds; left > 0; left -= INTERVAL_SECONDS) {
             TimeUnit.SECONDS.sleep(Math.min(left, INTERVAL_SECONDS));
-            Sample now = sample(brokerPid);
+            Sample now = sample(brokerPids);
             double elapsed = now.time - last.time;
             Map<String, Number> interval = new LinkedHashMap<>();
             interval.put("publishRate", Math.round((now.published - last.published) / elapsed));
             interval.put("consumeRate", Math.round((now.consumed - last.consumed) / elapsed));
             interval.put("backlog", Math.max(0, now.published - now.consumed));
             interval.put("brokerCpuCores", (float) ((now.brokerCpu - last.brokerCpu) / elapsed));
-            interval.put("brokerMemoryBytes", residentBytes(brokerPid));
+            interval.put("brokerMemoryBytes", residentBytes(brokerPids));
             interval.put("generatorCpuCores", (float) ((now.ownCpu - last.ownCpu) / elapsed));
             for (Latency latency : latencies) {
                 Histogram histogram = latency.recorder.getIntervalHistogram();
@@ -131,19 +131,27 @@ final class Measurement {
         }
     }
 
-    private Sample sample(String brokerPid) throws IOException {
+    private Sample sample(String[] brokerPids) throws IOException {
         return new Sample(System.nanoTime() / 1e9, published.sum(), consumed.sum(), cpuSeconds("self"),
-                cpuSeconds(brokerPid));
+                cpuSeconds(brokerPids));
     }
 
-    private static double cpuSeconds(String pid) throws IOException {
-        String stat = Files.readString(Path.of("/proc", pid, "stat"));
-        String[] fields = stat.substring(stat.lastIndexOf(')') + 2).split(" ");
-        return (Long.parseLong(fields[11]) + Long.parseLong(fields[12])) / TICKS_PER_SECOND;
+    private static double cpuSeconds(String... pids) throws IOException {
+        long ticks = 0;
+        for (String pid : pids) {
+            String stat = Files.readString(Path.of("/proc", pid, "stat"));
+            String[] fields = stat.substring(stat.lastIndexOf(')') + 2).split(" ");
+            ticks += Long.parseLong(fields[11]) + Long.parseLong(fields[12]);
+        }
+        return ticks / TICKS_PER_SECOND;
     }
 
-    private static long residentBytes(String pid) throws IOException {
-        String status = Files.readString(Path.of("/proc", pid, "status"));
-        return Long.parseLong(status.split("VmRSS:")[1].trim().split(" ")[0]) * 1024;
+    private static long residentBytes(String[] pids) throws IOException {
+        long kib = 0;
+        for (String pid : pids) {
+            String status = Files.readString(Path.of("/proc", pid, "status"));
+            kib += Long.parseLong(status.split("VmRSS:")[1].trim().split(" ")[0]);
+        }
+        return kib * 1024;
     }
 }

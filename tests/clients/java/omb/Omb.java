@@ -15,7 +15,7 @@ import java.util.Map;
  *
  * <pre>
  * {"command": "open", "bootstrap": ADDRESS, "topic": NAME, "workload": FILE, "driver": FILE}
- * {"command": "run", "bootstrap": ADDRESS, "pid": BROKER, "warmUp": SECONDS, "duration": SECONDS}
+ * {"command": "run", "bootstrap": ADDRESS, "pids": [NODE, ...], "warmUp": SECONDS, "duration": SECONDS}
  * {"command": "close", "bootstrap": ADDRESS}
  * </pre>
  */
@@ -40,7 +40,7 @@ public class Omb {
                         yaml.readTree(new File(request.required("workload").asText())),
                         yaml.readTree(new File(request.required("driver").asText()))));
                 case "run" -> response = open.get(bootstrap).run(
-                        request.required("pid").asText(),
+                        json.treeToValue(request.required("pids"), String[].class),
                         request.required("warmUp").asInt(),
                         request.required("duration").asInt());
                 case "close" -> open.remove(bootstrap).close();
