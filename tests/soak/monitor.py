@@ -6,13 +6,27 @@ import sys
 import threading
 import traceback
 from collections import Counter, defaultdict, namedtuple
+from contextlib import suppress
+from http.client import HTTPException
+from statistics import median_low
 
+from cluster import ADMIN_PORT, address
 from history import GROUPS
+from launcher import http_get
 from readers import PIPELINE
 
 SAMPLE_INTERVAL = 5
 
-Sample = namedtuple("Sample", "seconds pid resident_mib descriptors threads")
+Sample = namedtuple("Sample", "seconds pid resident_mib descriptors threads metadata_kib")
+
+
+def metadata_kib(node_id):
+    """Returns the size of the metadata, or 0 if the node does not report it now."""
+    with suppress(OSError, HTTPException):
+        page = http_get(f"{address(node_id)}:{ADMIN_PORT}", "/metrics", timeout=1)
+        if found := re.search(r"^corelog_metadata_bytes\S* (\d+)", page, re.M):
+            return round(int(found[1]) / 1024)
+    return 0
 
 
 class Monitor(threading.Thread):
@@ -44,22 +58,21 @@ class Monitor(threading.Thread):
         try:
             counts = [len(os.listdir(f"/proc/{process.pid}/{it}")) for it in ("fd", "task")]
             return Sample(round(self.report.seconds()), process.pid, round(node.resident_mib()),
-                          *counts)
+                          *counts, metadata_kib(node.id))
         # A fault has just ended the process.
         except (OSError, TypeError):
             return None
 
     def print_resources(self):
-        """Prints the peaks of each node, and the growth during its longest-running process."""
+        """Prints each node's peaks, and the medians in each quarter of its longest-running process."""
         for node_id, samples in sorted(self.samples.items()):
             ((pid, _),) = Counter(it.pid for it in samples).most_common(1)
             longest = [it for it in samples if it.pid == pid]
-            first, last = longest[0], longest[-1]
-            peak = Sample(*map(max, zip(*samples)))
-            print(f"node {node_id}: at most {peak.resident_mib} MiB resident, {peak.descriptors} "
-                  f"descriptors, {peak.threads} threads; in {last.seconds - first.seconds} s of "
-                  f"one process from {first.resident_mib} to {last.resident_mib} MiB and from "
-                  f"{first.descriptors} to {last.descriptors} descriptors")
+            quarters = [longest[len(longest) * it // 4:len(longest) * (it + 1) // 4] for it in range(4)]
+            print(f"node {node_id}, whose longest process ran {longest[-1].seconds - longest[0].seconds} s:")
+            for field in Sample._fields[2:]:
+                medians = [median_low([value for it in part if (value := getattr(it, field))] or [0]) for part in quarters]
+                print(f"  {field}: {medians} by quarter, at most {max(getattr(it, field) for it in samples)}")
 
     def check_logs(self):
         """Reports panics, and counts the distinct warnings and errors in warnings.txt."""
