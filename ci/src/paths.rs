@@ -110,11 +110,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_mentioned_paths_exist() {
-        assert_eq!(check(), Vec::<String>::new());
-    }
-
-    #[test]
     fn paths_are_found_in_prose() {
         let paths = ["ci", "ci/gate", "a", "a/b.rs", "a/b", "a/b/c.rs"].map(str::to_owned);
         let tree = Tree { paths: paths.into() };

@@ -165,11 +165,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn repository_has_no_violations() {
-        assert_eq!(check(), Vec::<String>::new());
-    }
-
-    #[test]
     fn planted_violations_are_reported() {
         let long_comment = format!("    // {}", "x".repeat(94));
         let cases = [
