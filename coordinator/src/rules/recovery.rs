@@ -131,7 +131,10 @@ impl Draft<'_> {
     /// The logs may have higher epochs than the one in which the partition has waited.
     fn extend_markers(&mut self, id: TopicPartition, elected: LeaderEpoch) {
         // The waiting epoch may have been raised since a marker was deferred.
-        let is_waiting = |epoch: i32| epoch > 0 && epoch % LEADER_EPOCH_STEP == 0;
+        let waiting =
+            self.image.partition(id.topic, id.index).map_or(0, |it| it.leader_epoch.get());
+        let is_waiting =
+            |epoch: i32| (1..=waiting).contains(&epoch) && epoch % LEADER_EPOCH_STEP == 0;
         let leader_epoch = LeaderEpoch::new(elected.get() - 1).unwrap_or_default();
         let markers =
             self.image.deferred_markers(id).filter(|it| is_waiting(it.leader_epoch.get()));

@@ -124,12 +124,7 @@ impl Site {
         world.sleep(60 * SECOND).await;
         let brokers = (3 * id - 2..=3 * id).filter_map(|it| BrokerId::new(it.into()));
         let lost_brokers = brokers.filter(|_| loses_all).collect();
-        let options = RecoveryOptions {
-            backup: Some(backup),
-            lost_brokers,
-            apply: true,
-            ..Default::default()
-        };
+        let options = RecoveryOptions { backup: Some(backup), lost_brokers, apply: true };
         let mut config = coordinator_config(id);
         let address = ClusterNode::Coordinator(id).address(QUORUM).to_string();
         config.quorum = Quorum::alone(id.into(), address);
