@@ -62,8 +62,8 @@ pub struct TableTopic {
     /// changes when the partition is copied again.
     #[serde(default)]
     pub copies: Vec<i32>,
-    /// The partitions of a mirror whose records were replaced by a resync. Each has the leader epoch
-    /// and the first replaced offset of its resyncs, in ascending order.
+    /// The partitions of a mirror whose records were replaced by a resync. Each has the leader
+    /// epoch and the first replaced offset of its resyncs, in ascending order.
     #[serde(default)]
     pub resyncs: BTreeMap<i32, Vec<(i32, i64)>>,
 }

@@ -66,10 +66,10 @@ def until(what, condition, seconds=180):
     return result
 
 
-def http_get(address, path, accept="*/*", timeout=30):
+def http_get(address, path, accept="*/*"):
     """Returns the body of a response from `address` (host:port), bypassing any proxy."""
     request = urllib.request.Request(f"http://{address}{path}", headers={"Accept": accept})
-    with _without_proxy.open(request, timeout=timeout) as response:
+    with _without_proxy.open(request, timeout=30) as response:
         return response.read().decode()
 
 

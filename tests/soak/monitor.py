@@ -6,27 +6,14 @@ import sys
 import threading
 import traceback
 from collections import Counter, defaultdict, namedtuple
-from contextlib import suppress
-from http.client import HTTPException
 from statistics import median_low
 
-from cluster import ADMIN_PORT, address
 from history import GROUPS
-from launcher import http_get
 from readers import PIPELINE
 
 SAMPLE_INTERVAL = 5
 
-Sample = namedtuple("Sample", "seconds pid resident_mib descriptors threads metadata_kib")
-
-
-def metadata_kib(node_id):
-    """Returns the size of the metadata, or 0 if the node does not report it now."""
-    with suppress(OSError, HTTPException):
-        page = http_get(f"{address(node_id)}:{ADMIN_PORT}", "/metrics", timeout=1)
-        if found := re.search(r"^corelog_metadata_bytes\S* (\d+)", page, re.M):
-            return round(int(found[1]) / 1024)
-    return 0
+Sample = namedtuple("Sample", "seconds pid resident_mib descriptors threads metadata_bytes")
 
 
 class Monitor(threading.Thread):
@@ -41,12 +28,20 @@ class Monitor(threading.Thread):
         with open(self.cluster.work / "resources.csv", "w", buffering=1) as file:
             print("node", *Sample._fields, sep=",", file=file)
             while not self.stopping.wait(SAMPLE_INTERVAL):
+                metadata_bytes = self.metadata_bytes()
                 for node in self.cluster.nodes.values():
-                    if sample := self.sample(node):
+                    if sample := self.sample(node, metadata_bytes):
                         self.samples[node.id].append(sample)
                         print(node.id, *sample, sep=",", file=file)
 
-    def sample(self, node):
+    def metadata_bytes(self):
+        """Returns the size of a backup of the metadata, or 0 if a fault prevents one."""
+        file = self.cluster.work / "metadata.backup"
+        file.unlink(missing_ok=True)
+        self.cluster.run("cluster", "backup", file, timeout=SAMPLE_INTERVAL)
+        return file.stat().st_size if file.exists() else 0
+
+    def sample(self, node, metadata_bytes):
         process = node.process
         if process is None:
             return None
@@ -58,7 +53,7 @@ class Monitor(threading.Thread):
         try:
             counts = [len(os.listdir(f"/proc/{process.pid}/{it}")) for it in ("fd", "task")]
             return Sample(round(self.report.seconds()), process.pid, round(node.resident_mib()),
-                          *counts, metadata_kib(node.id))
+                          *counts, metadata_bytes)
         # A fault has just ended the process.
         except (OSError, TypeError):
             return None
