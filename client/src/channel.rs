@@ -61,7 +61,8 @@ struct Shared {
     ended: Notify,
     reads_in_batches: Cell<bool>,
     allows_slow_responses: Cell<bool>,
-    /// When the latest bytes arrived, if they extend the timeout of a response.
+    /// When bytes last arrived, which restarts the response timeout. Set only while a native frame
+    /// is incomplete, or after a call of `allow_slow_responses`.
     receiving_at: Cell<Option<Nanos>>,
     /// Wakes the receive task of a channel that reads in batches when a response is awaited.
     awaited: Rc<Notify>,

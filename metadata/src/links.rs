@@ -22,8 +22,8 @@ pub const SOURCE_OFFSET_MAX: i64 = 1 << 45;
 const REWINDS_MAX: usize = 8;
 /// The topic of the schema registry.
 pub const SCHEMAS_TOPIC: &str = "_schemas";
-/// Among the configs that the object store has of a topic, [`Mirror::overrides`], separated by
-/// commas. It is not a config of the topic itself.
+/// The key under which checkpoints and backups store [`Mirror::overrides`], separated by commas,
+/// among a topic's configs. It is never set on the topic itself.
 pub const STORED_OVERRIDES: &str = "link.overrides";
 /// The configs that determine which records a topic keeps.
 pub const RETENTION_CONFIGS: [&str; 3] = ["cleanup.policy", "retention.ms", "retention.bytes"];
@@ -155,7 +155,7 @@ impl Mirror {
         }
     }
 
-    /// The state of a topic of which only the object store shows that it has been a mirror.
+    /// The state of a promoted mirror without a link, for a topic restored from the object store.
     pub fn former() -> Self {
         Self {
             link: String::new(),

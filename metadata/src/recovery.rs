@@ -38,7 +38,8 @@ pub fn next_generation(newest: u32, now_ms: i64) -> u32 {
     minutes.unwrap_or(0).max(newest.saturating_add(1))
 }
 
-/// A Unix time in milliseconds that is later than the last recovery, if there was one.
+/// An upper bound on the time of the last quorum recovery, in Unix milliseconds; the metadata has
+/// that time only in minutes. `None` if the cluster was never recovered.
 pub fn recovered_by_ms(image: &Image) -> Option<i64> {
     let generation = Some(generation(image.version().get())).filter(|it| *it > 0)?;
     Some(GENERATION_ZERO_MS + (i64::from(generation) + 1) * 60_000)
@@ -163,7 +164,8 @@ pub fn first_image(
                     Box::new(Link { is_paused: !mutation::on(Bug::StandbyLinkNotPaused), ..*link });
                 Record::Link(LinkRecord::Link(name, Some(link)))
             }
-            // The lost metadata may have copied it again, from a lower offset.
+            // A resync after the backup may have restarted the mirror at a lower offset. With the
+            // backup's start offset, the replicas would discard those records.
             Record::Link(LinkRecord::Partition(id, mut state))
                 if !mutation::on(Bug::StandbyStartKept) =>
             {

@@ -31,8 +31,9 @@ pub(super) async fn sync(
     })
 }
 
-/// The topic on whose mirror it depends whether an ACL is copied. The services' resources are
-/// topics whose names begin with a slash, and a denial of one may limit any prefixed ACL.
+/// Returns the topic that must be mirrored for this ACL to be copied, if any. Resources of the
+/// services, such as registry subjects, are topic names that begin with a slash. A deny ACL on one
+/// of them may restrict any prefixed allow ACL.
 fn topic_of(acl: &Acl) -> Option<&str> {
     match acl.name.as_str() {
         _ if acl.resource != ResourceType::Topic || acl.pattern != Pattern::Literal => None,

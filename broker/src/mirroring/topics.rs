@@ -145,7 +145,8 @@ fn is_current(image: &Image, link: &str, source: &SourceTopic) -> bool {
 /// out of the metadata, although they may be the only copy of their records.
 async fn check_store(context: &LinkContext, image: &Image, id: TopicId) -> Result<(), String> {
     let shard = &context.shard;
-    // The controller rejects a topic that is deleted here, with a more precise reason.
+    // If the metadata still has this topic id, as after a deletion, the controller rejects the new
+    // mirror with a more precise reason.
     let is_known = image.keeps_logs_of(id) || image.remote_logs_of(id).next().is_some();
     if shard.config.object_storage.is_none() || id.is_zero() || is_known {
         return Ok(());

@@ -190,8 +190,9 @@ fn unknown_settings(mut checkpoint: Checkpoint, key: &CheckpointKey) -> Checkpoi
     checkpoint
 }
 
-/// Lists in `lost` the configs that were set on a mirror after the recovered metadata was saved. A
-/// retention may stay longer than `described`; another value that differs follows the source.
+/// Adds to `lost` the overrides that the checkpoint (`described`) lists and the recovered mirror
+/// lacks. Retention overrides are always added. Others are added only if the topic has the
+/// checkpoint's value, because an override would otherwise keep an outdated one.
 fn add_lost_overrides(lost: &mut ConfigMap, image: &Image, topic: &Topic, described: &ConfigMap) {
     lost.remove(STORED_OVERRIDES);
     let Some(mirror) = image.links().mirror(topic.id) else { return };

@@ -241,7 +241,8 @@ impl Admin {
     /// After a quorum recovery has lost a promotion, transactions of this cluster can be open in
     /// its mirrors. A promotion would abort their records there, and they would commit the others.
     ///
-    /// A failover must not depend on every broker, so those that cannot tell are only returned.
+    /// Brokers that cannot check their transactions are returned as obstacles and do not prevent
+    /// the promotion, because a failover must work with brokers down.
     async fn check_own_transactions(
         &self,
         name: &str,

@@ -102,8 +102,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Adds the [`STORED_OVERRIDES`] of a topic. One that is restored gets them as a former mirror,
-    /// for its adoption.
+    /// Restores a mirror's overrides from [`STORED_OVERRIDES`]. A topic from `tier restore` is
+    /// recorded as a former mirror, so that a link keeps these overrides when it adopts the topic.
     pub(super) fn restore_overrides(&mut self, topic: &RestoredTopic) {
         let stored = topic.configs.get(STORED_OVERRIDES);
         let Some(stored) = stored.filter(|_| self.image.formats() >= formats::LINKS) else {

@@ -67,7 +67,7 @@ pub(crate) struct Offsets {
     /// See [`inspect::tables::TableTopic::copies`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) copies: Vec<i32>,
-    /// By partition, the epoch of the last resync whose replaced records the table does not have.
+    /// By partition, the leader epoch of the last mirror resync that the table has handled.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) resyncs: BTreeMap<i32, i32>,
 }

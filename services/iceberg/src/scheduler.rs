@@ -107,7 +107,7 @@ struct Job {
     state: Option<Box<JobState>>,
     lag: u64,
     complete_ms: i64,
-    /// The memory of its open table after the last turn, in bytes.
+    /// The memory that this job's table held after its last turn, in bytes; 0 if it is closed.
     table_bytes: u64,
 }
 

@@ -47,7 +47,7 @@ pub(crate) struct Column {
 }
 
 impl Column {
-    /// An estimate of its memory with its children, in bytes.
+    /// Estimates the memory of this column and its nested columns, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         let names = self.identities.iter().chain([&self.name]);
         let names: usize = names.map(|it| it.len() + 2 * size_of::<String>()).sum();

@@ -223,7 +223,7 @@ impl RecordReader {
         }
     }
 
-    /// The bytes of JSON text that [`Self::read`] would parse into a tree.
+    /// Returns how many bytes of `body` [`Self::read`] would parse as JSON, for a memory limit.
     pub fn json_bytes(&self, body: &[u8]) -> usize {
         let is_parsed = matches!(self.format, Format::Json) && body.len() <= MAX_PAYLOAD_BYTES;
         if is_parsed { body.len() } else { 0 }

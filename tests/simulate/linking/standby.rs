@@ -330,7 +330,8 @@ impl Schedule {
         .await;
     }
 
-    /// Does what `corelog link status` advises, until every partition is copied.
+    /// Waits until every partition is copied, and restores, adopts or resyncs topics as the link's
+    /// status advises.
     async fn until_copied(&self) {
         self.world.sleep(2 * SECOND).await;
         let count: usize = self.expected.values().map(Vec::len).sum();

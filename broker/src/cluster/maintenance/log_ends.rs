@@ -84,8 +84,8 @@ pub(super) async fn report(shard: Rc<Shard>) {
 
 type Raise = (TopicPartition, LeaderEpoch, MirrorEvent);
 
-/// The report of a mirror has only the epochs of its batches. If its log has begun a higher epoch
-/// than the one in which the partition waits, that one must be raised first.
+/// Returns a request to raise a mirror partition's leader epoch if its log has begun a higher one.
+/// The controller cannot see that in a log end report, which has only the source's epochs.
 fn raise(image: &Image, log: &Log) -> Option<Raise> {
     let (id, begun) = (log.partition(), log.leader_epoch()?);
     let waiting =

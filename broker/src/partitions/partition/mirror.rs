@@ -173,9 +173,10 @@ impl Partition {
         }
     }
 
-    /// A transaction of this cluster may list a mirror, where a producer of the source may have the
-    /// same id. It has records there only from before an adoption, or from after a promotion that
-    /// a quorum recovery has lost. The next promotion aborts the latter unless they are committed.
+    /// Whether a read-only mirror appends a marker of this cluster's transaction coordinator.
+    /// Usually it must not, because a producer of the source may have the same id. The exceptions
+    /// are transactions that wrote here before an adoption, and commits of those that wrote after a
+    /// promotion that a quorum recovery has lost.
     pub(super) fn accepts_marker_as_mirror(&self, shard: &Shard, end: &TransactionEnd) -> bool {
         if self.mirror().is_some_and(|it| it.is_draining) {
             return self.log.open_transaction(end.producer).is_some();

@@ -52,7 +52,7 @@ pub(super) fn caches(allowance: &ResourceLimits) -> u64 {
 }
 
 /// Returns the memory limit of the services process in bytes, by default a quarter of the memory.
-/// With `has_store`, it may also write Iceberg tables and hold a second copy of the schemas.
+/// With an object store (`has_store`), the default is at least 512 MiB, for the Iceberg service.
 pub(crate) fn services_memory(
     configured: Option<u64>,
     has_store: bool,

@@ -489,7 +489,8 @@ impl Ingest<'_> {
         self.converter.load(&*self.table.writer.schemas, id, synced)
     }
 
-    /// A time from before which this cluster has all schemas that it will get from the source.
+    /// Returns a time such that this cluster has every schema that the source had registered by
+    /// then and that the link will copy.
     async fn find_schemas_copied_at(&self, link: &str) -> Result<Nanos> {
         let now = self.table.writer.world.now();
         let status = self.admin.link(link, &[SCHEMAS_TOPIC.to_owned()]).await?;

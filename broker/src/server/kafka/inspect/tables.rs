@@ -39,7 +39,8 @@ pub(super) async fn report(
         });
         let resyncs = topic.indexed().filter_map(|(index, _)| {
             let state = links.partition(TopicPartition { topic: topic.id, index })?;
-            // A promotion replaces nothing, but its epoch must be known before a later adoption.
+            // A promotion replaces no records, so it gets an offset that no table reaches. The
+            // table still stores its epoch, because after an adoption it looks like a resync.
             let promotion = state.promotion.as_ref().map(|it| it.epoch);
             let resyncs = state.rewinds.iter().map(|it| {
                 (it.epoch.get(), if Some(it.epoch) == promotion { i64::MAX } else { it.offset })
