@@ -45,7 +45,10 @@ pub(crate) fn read_from(
             return Ok(drained(&history));
         }
     }
-    Err(io::Error::other(format!("broker {id} still finds damage after {READS_MAX} reads")))
+    Err(io::Error::other(format!(
+        "leaders changed during each of {READS_MAX} reads from broker {id}; the logs show whether \
+         it found damage or a session expired"
+    )))
 }
 
 /// Compares each broker's records with those read after the load, and returns the differences.

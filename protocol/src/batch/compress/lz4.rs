@@ -32,6 +32,10 @@ const STORED: u32 = 1 << 31;
 const WINDOW_BYTES: usize = 64 * 1024;
 /// The maximum expansion of one input byte: each length byte adds at most 255 to a run.
 const RATIO_MAX: usize = 255;
+/// The expansion that the first attempt at a block allows for, and the factor for each retry.
+const RATIO_GUESS: usize = 16;
+/// Holds every block of the Java client and of librdkafka.
+const FIRST_GUESS_BYTES: usize = 64 * 1024;
 
 /// A structurally complete frame with no trailing bytes. Block contents are not yet validated.
 #[derive(Debug, Clone, Copy)]
@@ -147,26 +151,30 @@ impl<'a> Frame<'a> {
             return Ok(());
         }
         let max_output = block.bytes.len().saturating_mul(RATIO_MAX).min(self.block_bytes_max);
-        let capacity = max_output.min(left);
-        grow(output, capacity, limit_bytes);
-        output.resize(at + capacity, 0);
-        let (before, dest) = output.split_at_mut(at);
-        let window: &[u8] = if self.linked_blocks {
-            &before[before.len().saturating_sub(WINDOW_BYTES)..]
-        } else {
-            &[]
-        };
-        match decompress_into_with_dict(block.bytes, dest, window) {
-            Ok(written) => {
-                output.truncate(at + written);
-                Ok(())
-            }
-            Err(error) => {
-                output.truncate(at);
-                Err(match error {
-                    BlockError::OutputTooSmall { .. } if capacity < max_output => too_large,
-                    _ => DecompressError::Corrupt("lz4 block"),
-                })
+        // The decoder needs initialized memory. Zeroing space for the largest possible block,
+        // 4 MiB with Go clients, would take longer than decompressing a small one.
+        let mut wanted = block.bytes.len().saturating_mul(RATIO_GUESS).max(FIRST_GUESS_BYTES);
+        loop {
+            let capacity = wanted.min(max_output).min(left);
+            grow(output, capacity, limit_bytes);
+            output.resize(at + capacity, 0);
+            let (before, dest) = output.split_at_mut(at);
+            let window: &[u8] = if self.linked_blocks {
+                &before[before.len().saturating_sub(WINDOW_BYTES)..]
+            } else {
+                &[]
+            };
+            let result = decompress_into_with_dict(block.bytes, dest, window);
+            output.truncate(at + result.as_ref().map_or(0, |written| *written));
+            match result {
+                Ok(_) => return Ok(()),
+                Err(BlockError::OutputTooSmall { .. }) if capacity < max_output.min(left) => {
+                    wanted = capacity.saturating_mul(RATIO_GUESS);
+                }
+                Err(BlockError::OutputTooSmall { .. }) if capacity < max_output => {
+                    return Err(too_large);
+                }
+                Err(_) => return Err(DecompressError::Corrupt("lz4 block")),
             }
         }
     }

@@ -191,6 +191,25 @@ fn lz4_writes_standard_frames_and_reads_all_frame_options() {
 }
 
 #[test]
+fn lz4_needs_memory_for_the_contents_of_a_block_and_not_for_its_largest_size() {
+    let large_blocks = || FrameInfo::new().block_size(BlockSize::Max4MB);
+    let (input, mut output) = (text(30_000), Vec::new());
+    decompress_into(Compression::Lz4, &lz4_with(large_blocks(), &input), 8 << 20, &mut output)
+        .unwrap();
+    assert_eq!(output, input);
+    assert!(output.capacity() <= 16 * input.len(), "{}", output.capacity());
+
+    let zeros = vec![0; 3 << 20];
+    let frame = lz4_with(large_blocks(), &zeros);
+    assert_eq!(decompress(Compression::Lz4, &frame, zeros.len()).unwrap(), zeros);
+    let limit_bytes = zeros.len() - 1;
+    assert_eq!(
+        decompress(Compression::Lz4, &frame, limit_bytes),
+        Err(DecompressError::TooLarge { limit_bytes })
+    );
+}
+
+#[test]
 fn lz4_rejects_trailing_bytes_and_invalid_headers() {
     use DecompressError as E;
     let frame = packed(Compression::Lz4, &text(1_000));
