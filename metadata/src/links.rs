@@ -247,7 +247,8 @@ pub struct Divergence {
 pub struct Truncation {
     /// The leader epoch that a log begins once it is truncated.
     pub epoch: LeaderEpoch,
-    /// The epoch of the truncation before. A log that has not begun it is emptied.
+    /// A log that has not begun this epoch is emptied: that of the truncation before, or `epoch` if
+    /// a resync empties every log.
     pub previous: LeaderEpoch,
     /// The new log end offset; `None` empties the log.
     pub end: Option<i64>,
@@ -330,6 +331,8 @@ pub enum MirrorEvent {
     Drained,
     /// The promotion is committed.
     Promoted(Promotion),
+    /// From any replica after a quorum recovery: its copy of [`crate::recovery::known_resyncs`].
+    Recover(Box<MirrorPartition>),
 }
 
 /// A topic as its source describes it.
@@ -455,6 +458,11 @@ impl Links {
     /// The state of a partition that is or was mirrored.
     pub fn partition(&self, id: TopicPartition) -> Option<&MirrorPartition> {
         self.partitions.get(&id)
+    }
+
+    /// All partitions that are or were mirrored.
+    pub fn partitions(&self) -> impl Iterator<Item = (&TopicPartition, &MirrorPartition)> {
+        self.partitions.iter()
     }
 
     /// See [`LinkRecord::Excluded`].

@@ -9,7 +9,7 @@ use protocol::mutation::{self, Bug};
 use protocol::{BrokerId, LeaderEpoch, Offset, TopicId, formats};
 
 use crate::balancer::BalancerRecord;
-use crate::links::{Link, LinkRecord};
+use crate::links::{Link, LinkRecord, MirrorPartition};
 use crate::record::{BrokerRecord, BrokerState, PartitionRecord};
 use crate::{Image, Partition, Record};
 
@@ -86,6 +86,27 @@ pub fn known_peers(image: &Image, own: BrokerId) -> impl Iterator<Item = Record>
 pub fn known_directories(image: &Image, own: BrokerId) -> Option<Record> {
     let listed = Some(image.directories(own)).filter(|it| !it.is_empty())?;
     Some(Record::Directory(crate::directories::DirectoryRecord::Listed(own, listed.to_vec())))
+}
+
+/// The truncations and rewinds of the mirrors of which `own` has a replica, for it to keep. Without
+/// them, a replica that missed a resync would bring the discarded records back, and groups would
+/// skip the records that replaced them.
+pub fn known_resyncs(image: &Image, own: BrokerId) -> impl Iterator<Item = Record> {
+    let partitions = image.links().partitions().filter(move |(id, it)| {
+        let is_resynced = it.truncation.is_some_and(|it| it.previous > LeaderEpoch::ZERO);
+        let partition = || image.live_or_deleted_topic(id.topic)?.partition(id.index);
+        (is_resynced || !it.rewinds.is_empty())
+            && partition().is_some_and(|it| it.replicas.contains(&own))
+    });
+    partitions.map(|(id, it)| {
+        let state = MirrorPartition {
+            truncation: it.truncation,
+            rewinds: it.rewinds.clone(),
+            promotion: it.promotion.clone(),
+            ..MirrorPartition::default()
+        };
+        Record::Link(LinkRecord::Partition(*id, Box::new(state)))
+    })
 }
 
 /// An upper bound on the leader epochs from before the last recovery, for a partition that is now

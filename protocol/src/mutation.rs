@@ -141,6 +141,8 @@ bugs! {
     StandbyCompactsWhilePaused,
     /// A second quorum recovery can give a mirror a lower leader epoch than the first one did.
     StandbyEpochLowered,
+    /// A quorum recovery forgets a resync that a replica has missed.
+    StandbyResyncLost,
     /// The writer of an Iceberg table commits although the table's entry has changed.
     TableWriterNotFenced,
     /// A table continues from its entry although its version hint is newer.

@@ -20,6 +20,7 @@ use storage::LogConfig;
 use super::shard_assignment::{Role, ShardLoads};
 use crate::controller_client::decide::ChangeError;
 use crate::coordinators::internal_topics;
+use crate::coordinators::transactions::marker_file;
 use crate::partitions::partition::Partition;
 use crate::partitions::partition::boundaries::repeat_deletions;
 use crate::partitions::partition::mirror::mirror_config;
@@ -362,7 +363,7 @@ impl Shard {
                 log.update_high_watermark(log.high_watermark());
             }
         }
-        if self.begin_mirror_truncation(&log, assignment) {
+        if self.begin_mirror_truncation(&log, assignment, marker_file::save) {
             self.resign(topic, id);
             return self.unfollow(id);
         }

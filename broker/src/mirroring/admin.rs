@@ -1,5 +1,6 @@
 //! Carries out an operator's changes of a link.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use inspect::links::{LinkAction, LinkSettings, Obstacle, SyncReport};
@@ -16,7 +17,7 @@ use super::{LinkContext, LinkError, events, groups, obstacle, send};
 use crate::controller_client::decide::image_with;
 use crate::controller_client::tiering::check_config;
 use crate::coordinators::transactions;
-use crate::shard::{Shard, ShardGone};
+use crate::shard::{Shard, ShardGone, settings};
 
 /// A lower rate limit would make one batch wait for hours.
 const BYTES_PER_SECOND_MIN: u64 = 1024;
@@ -183,6 +184,26 @@ fn changed(before: Option<&Link>, settings: LinkSettings) -> Result<Link, LinkEr
     })
 }
 
+/// Fails if a compacted mirror follows a source whose configs `report` has not copied.
+fn check_confirmed(shard: &Shard, link: &str, report: &SyncReport) -> Result<(), LinkError> {
+    let (image, copied) = (shard.view.image(), BTreeSet::from_iter(&report.topics));
+    let mirrors = image.links().mirrors_of(link);
+    let mirrors =
+        mirrors.filter(|(_, it)| !it.state.is_promoted() && !it.is_overridden("cleanup.policy"));
+    let mut unconfirmed = mirrors.filter_map(|(id, _)| image.topic(id)).filter(|it| {
+        settings::topic_config(shard, &image, it).cleanup.compact
+            && !copied.contains(&it.name.to_string())
+    });
+    let Some(topic) = unconfirmed.next() else { return Ok(()) };
+    Err(LinkError::invalid(format!(
+        "The source did not describe {count} compacted topic(s), such as '{name}'. After a quorum recovery their \
+         settings here may be outdated, and compaction could remove records. Let the link's user describe \
+         them, or decide with 'corelog topic alter {name} --set cleanup.policy=...'.",
+        name = topic.name,
+        count = 1 + unconfirmed.count(),
+    )))
+}
+
 async fn configure(
     shard: &Rc<Shard>,
     name: &str,
@@ -225,7 +246,7 @@ async fn configure(
     let is_resumed = before.as_ref().is_some_and(|it| it.is_paused) && !link.is_paused;
     // Compaction resumes too, and must not use configs from before a recovery.
     if is_resumed && recovered_by_ms(&shard.view.image()).is_some() {
-        topics::sync(&context, SyncOptions::default()).await?;
+        check_confirmed(shard, name, &topics::sync(&context, SyncOptions::default()).await?)?;
     }
     let command = match before {
         Some(_) => LinkCommand::Alter(Box::new(link)),

@@ -129,6 +129,11 @@ fn describe(
     })
 }
 
+fn is_replaced(image: &Image, link: &str, source: &SourceTopic) -> bool {
+    let mirror = image.topic_id(&source.name).and_then(|id| image.links().mirror(id));
+    mirror.is_some_and(|it| it.link == link && ![TopicId::ZERO, source.id].contains(&it.source_id))
+}
+
 fn is_current(image: &Image, link: &str, source: &SourceTopic) -> bool {
     let Some(topic) = image.topic_by_name(&source.name) else { return false };
     image.links().mirror(topic.id).is_some_and(|it| {
@@ -219,7 +224,7 @@ pub(super) async fn sync(
         };
     }
     for names in Vec::from_iter(names).chunks(TOPICS_PER_REQUEST) {
-        let (mut changed, mut obstacles) = (Vec::new(), Vec::new());
+        let (mut changed, mut obstacles, mut replaced) = (Vec::new(), Vec::new(), BTreeSet::new());
         for (topic, configs) in names.iter().zip(connection.configs(names, &keys).await?) {
             let view = found.topics[*topic].as_ref().map_err(ToString::to_string);
             match topic_name::check(topic)
@@ -235,6 +240,10 @@ pub(super) async fn sync(
                         Ok(()) => changed.push(described),
                         Err(reason) => obstacles.push(obstacle(topic, &reason)),
                     }
+                }
+                // The leaders report it.
+                Ok(described) if is_replaced(&image, name, &described) => {
+                    replaced.insert(topic);
                 }
                 Ok(described) => {
                     changed.extend(Some(described).filter(|it| !is_current(&image, name, it)));
@@ -262,7 +271,9 @@ pub(super) async fn sync(
         report.topics.extend(
             names
                 .iter()
-                .filter(|name| obstacles.iter().all(|it| it.subject != **name))
+                .filter(|name| {
+                    !replaced.contains(name) && obstacles.iter().all(|it| it.subject != **name)
+                })
                 .map(|it| (*it).to_owned()),
         );
         report.obstacles.extend(obstacles);

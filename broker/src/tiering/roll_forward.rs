@@ -11,7 +11,7 @@ use inspect::tiering::StoreProblem;
 use metadata::config::{REMOTE_STORAGE_ENABLE, TopicConfig, is_set};
 use metadata::control::Command;
 use metadata::image::ConfigMap;
-use metadata::links::STORED_OVERRIDES;
+use metadata::links::{Mirror, STORED_OVERRIDES};
 use metadata::recovery::awaits_log_ends;
 use metadata::remote::backup::CLUSTERS_DIRECTORY;
 use metadata::remote::checkpoint::{Checkpoint, CheckpointKey, newest_of_cluster};
@@ -121,7 +121,14 @@ async fn roll_forward(shard: &Rc<Shard>) -> Result<(), TieringError> {
         let config = settings::topic_config(shard, &image, topic);
         let mut configs =
             lost_configs(&config, known_generation(&image, checkpoint.partition), &checkpoint);
-        add_lost_overrides(&mut configs, &image, topic, &checkpoint.topic.configs);
+        let mirror = image.links().mirror(id);
+        add_lost_overrides(
+            &mut configs,
+            mirror,
+            &topic.configs,
+            &config,
+            &checkpoint.topic.configs,
+        );
         let count = (checkpoint.topic.partitions as usize).min(PARTITIONS_MAX);
         let is_behind =
             |it: &metadata::Partition| awaits_log_ends(it) && it.leader_epoch < leader_epoch;
@@ -190,18 +197,46 @@ fn unknown_settings(mut checkpoint: Checkpoint, key: &CheckpointKey) -> Checkpoi
     checkpoint
 }
 
-/// Adds to `lost` the overrides that the checkpoint (`described`) lists and the recovered mirror
-/// lacks. Retention overrides are always added. Others are added only if the topic has the
-/// checkpoint's value, because an override would otherwise keep an outdated one.
-fn add_lost_overrides(lost: &mut ConfigMap, image: &Image, topic: &Topic, described: &ConfigMap) {
+/// Adds to `lost` the overrides that a checkpoint's configs (`described`) list. The recovered topic
+/// has the configs `own`, which resolve to `config`; it is no `mirror` if its adoption was lost.
+///
+/// Either side may be the older one. Of two limits, the one that keeps more records is taken. Any
+/// other override is restored only if the values agree, or it would keep an outdated one.
+fn add_lost_overrides(
+    lost: &mut ConfigMap,
+    mirror: Option<&Mirror>,
+    own: &ConfigMap,
+    config: &TopicConfig,
+    described: &ConfigMap,
+) {
     lost.remove(STORED_OVERRIDES);
-    let Some(mirror) = image.links().mirror(topic.id) else { return };
-    let is_restored = |key: &str| {
-        key.starts_with("retention.")
-            || lost.get(key).or(topic.configs.get(key)) == described.get(key)
-    };
-    let stored = described.get(STORED_OVERRIDES).into_iter().flat_map(|it| it.split(','));
-    let keys = Vec::from_iter(stored.filter(|it| !mirror.is_overridden(it) && is_restored(it)));
+    let limits = [
+        ("retention.ms", config.retention_ms),
+        ("retention.bytes", config.retention_bytes),
+        ("delete.retention.ms", Some(config.delete_retention_ms)),
+        ("min.compaction.lag.ms", Some(config.min_compaction_lag_ms)),
+    ];
+    let number = |value: &String| value.parse().unwrap_or(u64::MAX);
+    let mut keys = Vec::new();
+    for key in described.get(STORED_OVERRIDES).into_iter().flat_map(|it| it.split(',')) {
+        let Some(stored) = described.get(key) else { continue };
+        if let Some((_, limit)) = limits.iter().find(|it| it.0 == key) {
+            let current = lost.get(key).map_or(limit.unwrap_or(u64::MAX), number);
+            if number(stored) >= current && own.get(key) != Some(stored) {
+                lost.insert(key.to_owned(), stored.clone());
+            }
+            keys.push(key);
+        } else if lost.get(key).or(own.get(key)) == Some(stored) {
+            keys.push(key);
+        } else if key == "cleanup.policy" {
+            // The policies differ, so it is unknown whether retention may delete anything.
+            for (key, _) in &limits[..2] {
+                lost.insert((*key).to_owned(), "-1".to_owned());
+                keys.push(key);
+            }
+        }
+    }
+    keys.retain(|key| mirror.is_none_or(|it| !it.is_overridden(key)));
     if !keys.is_empty() {
         lost.insert(STORED_OVERRIDES.to_owned(), keys.join(","));
     }
@@ -237,4 +272,52 @@ fn lost_configs(config: &TopicConfig, generation: u32, checkpoint: &Checkpoint) 
         is_longer.then(|| (name.to_owned(), value.to_owned()))
     });
     longer.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use metadata::config::Layers;
+
+    use super::*;
+
+    fn map(text: &str) -> ConfigMap {
+        let pairs = text.split_whitespace().filter_map(|it| it.split_once('='));
+        pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+    }
+
+    #[test]
+    fn an_override_returns_with_the_value_that_keeps_more() {
+        // The recovered topic's configs, the checkpoint's override, and the expected changes.
+        let cases = [
+            (
+                "cleanup.policy=compact retention.ms=5",
+                "retention.ms=-1",
+                "retention.ms=-1 link.overrides=retention.ms",
+            ),
+            ("retention.ms=9", "retention.ms=5", "link.overrides=retention.ms"),
+            ("", "retention.bytes=-1", "retention.bytes=-1 link.overrides=retention.bytes"),
+            (
+                "",
+                "min.compaction.lag.ms=7",
+                "min.compaction.lag.ms=7 link.overrides=min.compaction.lag.ms",
+            ),
+            ("segment.ms=9", "segment.ms=9", "link.overrides=segment.ms"),
+            ("segment.ms=9", "segment.ms=5", ""),
+            (
+                "cleanup.policy=delete",
+                "cleanup.policy=compact",
+                "retention.ms=-1 retention.bytes=-1 link.overrides=retention.ms,retention.bytes",
+            ),
+        ];
+        for (own, stored, expected) in cases {
+            let (own, mut described, mut lost) = (map(own), map(stored), ConfigMap::new());
+            let key = described.keys().next().unwrap().clone();
+            described.insert(STORED_OVERRIDES.to_owned(), key);
+            let (image, none) = (Image::default(), ConfigMap::new());
+            let layers = Layers::new(&image, BrokerId::new(1).unwrap(), &none);
+            let config = TopicConfig::resolve(&layers, Some(&own));
+            add_lost_overrides(&mut lost, None, &own, &config, &described);
+            assert_eq!(lost, map(expected), "{stored}");
+        }
+    }
 }

@@ -117,12 +117,60 @@ impl Draft<'_> {
         self.add_link_record(LinkRecord::Mirror(topic.id, mirror));
     }
 
+    /// Adds the truncation and the rewinds that a replica has kept and a quorum recovery has lost.
+    fn recover_resyncs(&mut self, id: TopicPartition, kept: MirrorPartition) {
+        let topic = self.image.live_or_deleted_topic(id.topic);
+        if !topic.and_then(|it| it.partition(id.index)).is_some_and(awaits_log_ends) {
+            return;
+        }
+        let known = self.image.links().partition(id).cloned();
+        let mut state = known.clone().unwrap_or_default();
+        if kept.truncation.map(|it| it.epoch) > state.truncation.map(|it| it.epoch) {
+            state.truncation = kept.truncation;
+        }
+        let newest = state.rewinds.last().map(|it| it.epoch);
+        kept.rewinds
+            .into_iter()
+            .filter(|it| Some(it.epoch) > newest)
+            .for_each(|it| state.add_rewind(it));
+        if known.as_ref() == Some(&state) {
+            return;
+        }
+        self.raise_waiting_epoch(id, state.truncation.map(|it| it.epoch).unwrap_or_default());
+        let partition =
+            self.image.partition(id.topic, id.index).map(|it| it.to_record(id.topic, id.index));
+        if known.is_none() {
+            // The adoption was lost too. The topic is writable, as after a forced promotion.
+            let epoch = partition
+                .as_ref()
+                .map(|it| Promotion { epoch: it.leader_epoch, ..Promotion::default() });
+            state.promotion = kept.promotion.or(epoch);
+            if state.promotion.is_none() {
+                return;
+            }
+            if self.image.links().mirror(id.topic).is_none() {
+                let state = MirrorState::Promoted { is_forced: true };
+                let mirror = Mirror { state, since_ms: self.now_ms, ..Mirror::former() };
+                self.add_link_record(LinkRecord::Mirror(id.topic, mirror));
+            }
+        }
+        self.add_link_record(LinkRecord::Partition(id, Box::new(state)));
+        // Replicas look for a truncation when their partition changes.
+        if let Some(mut record) = partition {
+            record.partition_epoch += 1;
+            self.add_record(Record::Partition(record));
+        }
+    }
+
     pub(super) fn on_mirror_event(
         &mut self,
         id: TopicPartition,
         mut epoch: LeaderEpoch,
         event: MirrorEvent,
     ) {
+        if let MirrorEvent::Recover(kept) = event {
+            return self.recover_resyncs(id, *kept);
+        }
         let is_current =
             self.image.partition(id.topic, id.index).is_some_and(|it| it.leader_epoch == epoch);
         let Some(mut state) = self.image.links().partition(id).filter(|_| is_current).cloned()
@@ -151,6 +199,7 @@ impl Draft<'_> {
                 }
                 state.promotion = state.promotion.and(Some(promotion));
             }
+            MirrorEvent::Recover(_) => return,
             _ if state.promotion.is_some() => return,
             MirrorEvent::Stop(stop) => state.stop = stop,
             MirrorEvent::RaiseEpoch(above) => epoch = next(epoch).max(raised(above)),
@@ -320,11 +369,8 @@ impl Draft<'_> {
             Some(Stop::Overtaken | Stop::Stale | Stop::Incomplete) => None,
             Some(Stop::Replaced) | None => return,
         };
-        state.truncation = Some(Truncation {
-            epoch,
-            previous: state.truncation.map(|it| it.epoch).unwrap_or_default(),
-            end,
-        });
+        let before = state.truncation.map(|it| it.epoch).unwrap_or_default();
+        state.truncation = Some(Truncation { epoch, previous: end.map_or(epoch, |_| before), end });
         state.progress.caught_up_end = state.progress.caught_up_end.min(end);
         if end.is_none() {
             (state.start, state.is_adopted, state.progress.caught_up_ms) = (0, false, self.now_ms);

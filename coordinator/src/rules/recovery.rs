@@ -161,6 +161,13 @@ impl Draft<'_> {
             reports.iter().find(|it| (it.broker, it.broker_epoch) == (broker.broker, broker.epoch))
         });
         let current: Vec<_> = current.collect::<Option<_>>()?;
+        // A replica that has missed a resync reports again when it has discarded its records.
+        let truncation = self.image.links().partition(id).and_then(|it| it.truncation);
+        if truncation
+            .is_some_and(|due| current.iter().any(|it| it.end > 0 && it.mirror_epoch < due.epoch))
+        {
+            return None;
+        }
         // `max_by_key` returns the last maximum; reversed, a tie goes to the preferred replica.
         let best = current.iter().rev();
         let best = best.max_by_key(|it| (it.leader_epoch, it.end, it.is_intact, it.start))?;

@@ -236,6 +236,9 @@ pub struct LogEnd {
     pub broker_epoch: i64,
     /// The newest leader epoch that has begun in the log, even if it has no records.
     pub leader_epoch: LeaderEpoch,
+    /// For a mirror, the highest epoch that the log has begun; otherwise 0. It shows whether the
+    /// log has applied a [`crate::links::Truncation`].
+    pub mirror_epoch: LeaderEpoch,
     /// The log start offset; 0 below format level 5.
     pub start: i64,
     /// The log end offset.

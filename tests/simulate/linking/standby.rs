@@ -106,7 +106,7 @@ impl Site {
             .await;
     }
 
-    async fn back_up(&self) -> Backup {
+    pub(super) async fn back_up(&self) -> Backup {
         let broker = self.nodes[1];
         let admin = admin_at(&self.machines.sim.world(broker.machine()), broker).await;
         let ClusterNode::Broker(id) = broker else { panic!("{broker:?} is not a broker") };
@@ -114,7 +114,7 @@ impl Site {
     }
 
     /// Loses the disk of the coordinator `id`, or all disks, and recovers from `backup`.
-    async fn recover(&self, id: u8, backup: Backup, loses_all: bool) {
+    pub(super) async fn recover(&self, id: u8, backup: Backup, loses_all: bool) {
         let Self { machines, nodes, world, .. } = self;
         self.kill_all();
         for node in if loses_all { &nodes[..] } else { &nodes[..1] } {
@@ -256,15 +256,8 @@ impl Schedule {
                 self.until_uploaded().await;
                 self.trim_source().await;
             }
-            5 => {
-                self.standby.set_paused(true).await;
-                // The source removes the tombstones, so that the mirror must be copied again.
-                for _ in 0..12 {
-                    self.write(false, None).await;
-                    self.world.sleep(SECOND).await;
-                }
-                self.standby.set_paused(false).await;
-            }
+            5 if self.draw(2) == 0 => self.make_stale().await,
+            5 => self.lose_resync().await,
             6 => self.standby.disrupt().await,
             7 => {
                 self.source.set_config(HISTORY, "cleanup.policy", "delete").await;
@@ -285,6 +278,35 @@ impl Schedule {
                 self.recover().await;
                 self.standby.set_paused(false).await;
             }
+        }
+    }
+
+    /// Lets the source remove tombstones that were not copied, so that a mirror needs a resync.
+    async fn make_stale(&mut self) {
+        self.standby.set_paused(true).await;
+        for _ in 0..12 {
+            self.write(false, None).await;
+            self.world.sleep(SECOND).await;
+        }
+        self.standby.set_paused(false).await;
+    }
+
+    /// A broker misses a resync, the metadata loses it, and that broker then leads.
+    async fn lose_resync(&mut self) {
+        let (sim, brokers) = (self.standby.machines.sim.clone(), self.standby.nodes[1..].to_vec());
+        sim.end_process(brokers[2].machine());
+        self.world.sleep(8 * SECOND).await;
+        self.make_stale().await;
+        self.until_copied().await;
+        self.recover().await;
+        self.standby.set_paused(false).await;
+        self.until_copied().await;
+        for other in &brokers[..2] {
+            self.standby.until_whole().await;
+            sim.end_process(other.machine());
+            self.world.sleep(8 * SECOND).await;
+            self.check(&self.standby).await;
+            self.standby.machines.start(*other);
         }
     }
 

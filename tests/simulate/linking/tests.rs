@@ -160,28 +160,85 @@ fn an_unclean_election_stops_the_mirror_and_only_the_tail_is_discarded() {
     });
 }
 
+/// Restores `old` twice, so that it has other records than `new` from offset 10 on, in the same
+/// leader epoch.
+async fn diverge_in_same_epoch(old: &Site, new: &Site) {
+    let (sim, leader) = (&old.machines.sim, old.leader().await);
+    old.admin.reassign(&[(("t".into(), 0), Some(vec![leader]))]).await.unwrap();
+    old.world.sleep(2 * SECOND).await;
+    let backups = Vec::from_iter(old.nodes.iter().map(|it| sim.disk(it.machine()).crash(1)));
+    for values in [10..20, 30..50] {
+        new.until_caught_up().await;
+        new.set_paused(true).await;
+        old.kill(&old.nodes);
+        old.nodes
+            .iter()
+            .zip(&backups)
+            .for_each(|(node, disk)| sim.set_disk(node.machine(), disk.crash(1)));
+        old.restart(&old.nodes).await;
+        old.write(values).await;
+        new.set_paused(false).await;
+    }
+}
+
 #[test]
 fn a_source_that_is_restored_with_the_same_epochs_is_copied_again_by_every_replica() {
     play(&[], async |old, new| {
-        let (sim, leader) = (&old.machines.sim, old.leader().await);
-        old.admin.reassign(&[(("t".into(), 0), Some(vec![leader]))]).await.unwrap();
-        old.world.sleep(2 * SECOND).await;
-        let backups = Vec::from_iter(old.nodes.iter().map(|it| sim.disk(it.machine()).crash(1)));
-        for values in [10..20, 30..50] {
-            new.until_caught_up().await;
-            new.set_paused(true).await;
-            old.kill(&old.nodes);
-            old.nodes
-                .iter()
-                .zip(&backups)
-                .for_each(|(node, disk)| sim.set_disk(node.machine(), disk.crash(1)));
-            old.restart(&old.nodes).await;
-            old.write(values).await;
-            new.set_paused(false).await;
-        }
+        diverge_in_same_epoch(old, new).await;
         new.check_stop(PartitionState::Diverged, 0..20, 0).await;
         new.check_equal(old).await;
     });
+}
+
+#[test]
+fn a_quorum_recovery_keeps_a_resync_that_a_replica_and_a_group_have_missed() {
+    for loses_adoption in [false, true] {
+        play(&[], async move |old, new| {
+            new.commit("g", 0).await;
+            let mut backup = new.back_up().await;
+            if loses_adoption {
+                backup.records.retain(|it| !matches!(it, metadata::Record::Link(_)));
+            }
+            diverge_in_same_epoch(old, new).await;
+            new.until("a stop", |it| it.state == PartitionState::Diverged).await;
+            new.commit("g", 20).await;
+            new.kill(&new.nodes[1..2]);
+            new.world.sleep(8 * SECOND).await;
+            new.alter(LinkAction::Resync(vec!["t".into()])).await;
+            new.until_caught_up().await;
+            old.kill(&old.nodes);
+            new.recover(2, backup, false).await;
+            assert_eq!(new.committed("g").await, 0);
+            assert_eq!(new.read("t").await, Vec::from_iter((0..10).chain(30..50)));
+            let replicas = new.replicas(&new.topic_ids().await).await;
+            assert_eq!(replicas.len(), 3);
+            assert!(replicas.iter().all(|it| *it == replicas[0]));
+        });
+    }
+}
+
+#[test]
+fn after_a_quorum_recovery_no_mirror_is_compacted_with_configs_that_its_source_cannot_confirm() {
+    for is_recreated in [false, true] {
+        play(&COMPACTED[..2], async move |old, new| {
+            let backup = new.back_up().await;
+            old.set("cleanup.policy", "delete").await;
+            old.write(10..30).await;
+            old.world.sleep(35 * SECOND).await;
+            old.admin.delete_topic("t").await.unwrap();
+            if is_recreated {
+                create_topic(&old.cluster, "t", 1, &[]).await;
+            }
+            new.recover(2, backup, false).await;
+            let resume = LinkSettings { paused: Some(false), ..Default::default() };
+            let error = new.admin.alter_link(NAME, LinkAction::Alter(Box::new(resume))).await;
+            assert!(error.unwrap_err().to_string().contains("such as 't'"));
+            new.set("cleanup.policy", "delete").await;
+            new.set_paused(false).await;
+            new.world.sleep(90 * SECOND).await;
+            assert_eq!(new.read("t").await, Vec::from_iter(0..30));
+        });
+    }
 }
 
 #[test]

@@ -114,6 +114,11 @@ fn log_ends(shard: &Shard, only_internal: bool) -> (Vec<LogEnd>, Vec<Raise>) {
             leader_epoch: newest_epoch(&image, log)
                 .filter(|_| is_usable)
                 .unwrap_or(LeaderEpoch::ZERO),
+            mirror_epoch: image
+                .links()
+                .partition(log.partition())
+                .and(log.leader_epoch())
+                .unwrap_or_default(),
             start: if reports_start { log.log_start_offset().get() } else { 0 },
             end: if is_usable { log.log_end_offset().get() } else { 0 },
             is_intact: is_usable

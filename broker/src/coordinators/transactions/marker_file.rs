@@ -3,8 +3,8 @@
 //! A quorum recovery can return to metadata from before a marker was stored, and the transaction
 //! coordinator has forgotten the transaction by then. Brokers therefore send their copies to the
 //! new quorum. The same goes for the names of renamed topics, by which markers find their logs,
-//! for the offsets at which they were renamed, and for the lists of brokers and of directories
-//! (decisions 0041 and 0042).
+//! for the offsets at which they were renamed, for the lists of brokers and of directories, and for
+//! the resyncs of mirrors (decisions 0041 to 0043).
 
 use std::cell::RefCell;
 use std::io;
@@ -15,9 +15,13 @@ use std::time::Duration;
 use metadata::backup::Backup;
 use metadata::control::Command;
 use metadata::directories::{DirectoryCommand, DirectoryRecord};
+use metadata::links::{LinkCommand, LinkRecord, MirrorEvent};
 use metadata::record::{BoundaryKind, DiskState, LogBoundary, Record};
-use metadata::recovery::{generation, known_directories, known_peers, lacks_name, used_names};
-use protocol::Offset;
+use metadata::recovery::{
+    generation, known_directories, known_peers, known_resyncs, lacks_name, used_names,
+};
+use protocol::mutation::{self, Bug};
+use protocol::{LeaderEpoch, Offset, formats};
 use runtime::ShardId;
 use runtime::sync::Semaphore;
 
@@ -31,6 +35,8 @@ const FILE_NAME: &str = "deferred-markers";
 const FILE_BYTES_MAX: usize = 64 << 20;
 /// About 20 KB, so that a command does not delay the heartbeats behind it on a slow link.
 pub(crate) const MARKERS_PER_COMMAND: usize = 500;
+/// About as many bytes.
+const RESYNCS_PER_COMMAND: usize = 100;
 /// The minimum time between two updates that no transaction waits for.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -71,6 +77,7 @@ impl MarkerFile {
             .chain(markers)
             .chain(known_peers(&image, shard.node.broker_id))
             .chain(known_directories(&image, shard.node.broker_id))
+            .chain(known_resyncs(&image, shard.node.broker_id))
             .collect();
         let version = image.version();
         let is_unchanged = self.saved.borrow().as_ref().is_some_and(|(before, saved)| {
@@ -165,7 +172,7 @@ async fn load(shard: &Rc<Shard>) -> Result<(Offset, Vec<Record>), ChangeError> {
 }
 
 async fn resend(shard: &Rc<Shard>, records: &[Record]) -> Result<(), ChangeError> {
-    let (image, mut markers) = (shard.view.image(), Vec::new());
+    let (image, mut markers, mut resyncs) = (shard.view.image(), Vec::new(), Vec::new());
     for record in records.iter().cloned() {
         match record {
             Record::BrokerRegistered(it) if image.broker(it.broker).is_none() => {
@@ -193,8 +200,16 @@ async fn resend(shard: &Rc<Shard>, records: &[Record]) -> Result<(), ChangeError
                     shard.decide(Command::SetRenameOffset(it, now.leader_epoch)).await?;
                 }
             }
+            Record::Link(LinkRecord::Partition(id, state))
+                if image.formats() >= formats::LINKS && !mutation::on(Bug::StandbyResyncLost) =>
+            {
+                resyncs.push((id, LeaderEpoch::ZERO, MirrorEvent::Recover(state)));
+            }
             _ => {}
         }
+    }
+    for chunk in resyncs.chunks(RESYNCS_PER_COMMAND) {
+        shard.decide(Command::Link(String::new(), LinkCommand::Report(chunk.to_vec()))).await?;
     }
     for chunk in markers.chunks(MARKERS_PER_COMMAND) {
         shard.decide(Command::RecoverMarkers(chunk.to_vec())).await?;

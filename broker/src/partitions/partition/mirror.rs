@@ -273,11 +273,13 @@ impl Partition {
 
 impl Shard {
     /// Returns true if `log` must be truncated or restarted before it is led or replicated. The
-    /// replica's role is updated again when that is done.
+    /// replica's role is updated again when that is done. `save` first makes this broker's copy of
+    /// the truncation durable, and reports its own failure.
     pub(crate) fn begin_mirror_truncation(
         self: &Rc<Self>,
         log: &Log,
         assignment: &metadata::Partition,
+        save: impl AsyncFnOnce(&Rc<Self>) -> bool + 'static,
     ) -> bool {
         let (id, image) = (log.partition(), self.view.image());
         let Some(state) = image.links().partition(id) else { return false };
@@ -298,6 +300,8 @@ impl Shard {
         self.world.spawn(TaskClass::Serve, async move {
             let truncated = async {
                 let Some(due) = due else { return log.start_at(start).await };
+                // A failure must not keep a full disk from being emptied.
+                save(&shard).await;
                 let end = due.end.and_then(Offset::new).filter(|_| begun >= due.previous);
                 let end = end.filter(|it| *it >= log.log_start_offset() && log.can_truncate_committed(*it));
                 tracing::warn!(partition = %id, end = %log.log_end_offset(), to = end.map(Offset::get), "discarding records of a mirror to copy them again");

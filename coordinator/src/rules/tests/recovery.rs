@@ -36,6 +36,7 @@ fn report(
         broker_epoch: cluster.image.broker(broker(number.abs())).unwrap().epoch
             + i64::from(number.min(0)),
         leader_epoch: LeaderEpoch::new(epoch).unwrap(),
+        mirror_epoch: LeaderEpoch::ZERO,
         end,
         is_intact: true,
         // Broker 3 has deleted its first record.

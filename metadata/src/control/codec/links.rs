@@ -34,6 +34,7 @@ variants! { MirrorEvent:
     4 Restart { start, skipped };
     5 Drained;
     6 Promoted(promotion);
+    7 Recover(state);
 }
 
 variants! { MirrorState:
