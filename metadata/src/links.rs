@@ -188,7 +188,8 @@ pub struct MirrorPartition {
     pub truncation: Option<Truncation>,
     /// Whether it was an ordinary partition, and has not been found equal to the source since.
     pub is_adopted: bool,
-    /// Whether it was adopted, and copying waits for its own transactions to end.
+    /// Whether its open transactions may be this cluster's own, as after an adoption. Copying waits
+    /// for them to end, and a promotion does not abort them.
     pub is_draining: bool,
     /// Why nothing is copied.
     pub stop: Option<Stop>,

@@ -102,7 +102,6 @@ pub fn known_resyncs(image: &Image, own: BrokerId) -> impl Iterator<Item = Recor
         let state = MirrorPartition {
             truncation: it.truncation,
             rewinds: it.rewinds.clone(),
-            promotion: it.promotion.clone(),
             ..MirrorPartition::default()
         };
         Record::Link(LinkRecord::Partition(*id, Box::new(state)))

@@ -198,7 +198,8 @@ fn check_confirmed(shard: &Shard, link: &str, report: &SyncReport) -> Result<(),
     Err(LinkError::invalid(format!(
         "The source did not describe {count} compacted topic(s), such as '{name}'. After a quorum recovery their \
          settings here may be outdated, and compaction could remove records. Let the link's user describe \
-         them, or decide with 'corelog topic alter {name} --set cleanup.policy=...'.",
+         them, or keep all records with 'corelog topic alter {name} --set cleanup.policy=delete \
+         --set retention.ms=-1 --set retention.bytes=-1'.",
         name = topic.name,
         count = 1 + unconfirmed.count(),
     )))

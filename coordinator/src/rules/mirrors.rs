@@ -137,26 +137,19 @@ impl Draft<'_> {
             return;
         }
         self.raise_waiting_epoch(id, state.truncation.map(|it| it.epoch).unwrap_or_default());
-        let partition =
-            self.image.partition(id.topic, id.index).map(|it| it.to_record(id.topic, id.index));
         if known.is_none() {
-            // The adoption was lost too. The topic is writable, as after a forced promotion.
-            let epoch = partition
-                .as_ref()
-                .map(|it| Promotion { epoch: it.leader_epoch, ..Promotion::default() });
-            state.promotion = kept.promotion.or(epoch);
-            if state.promotion.is_none() {
-                return;
-            }
+            // The adoption was lost too, so the partition stays writable. It is unknown which of
+            // its transactions were copied, and none may be aborted.
+            state.promotion = Some(Promotion { end: Some(0), ..Promotion::default() });
+            state.is_draining = true;
             if self.image.links().mirror(id.topic).is_none() {
-                let state = MirrorState::Promoted { is_forced: true };
-                let mirror = Mirror { state, since_ms: self.now_ms, ..Mirror::former() };
-                self.add_link_record(LinkRecord::Mirror(id.topic, mirror));
+                self.add_link_record(LinkRecord::Mirror(id.topic, Mirror::former()));
             }
         }
         self.add_link_record(LinkRecord::Partition(id, Box::new(state)));
         // Replicas look for a truncation when their partition changes.
-        if let Some(mut record) = partition {
+        if let Some(partition) = self.image.partition(id.topic, id.index) {
+            let mut record = partition.to_record(id.topic, id.index);
             record.partition_epoch += 1;
             self.add_record(Record::Partition(record));
         }

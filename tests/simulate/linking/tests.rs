@@ -218,6 +218,25 @@ fn a_quorum_recovery_keeps_a_resync_that_a_replica_and_a_group_have_missed() {
 }
 
 #[test]
+fn an_empty_replica_does_not_win_the_election_after_a_lost_failback() {
+    play(&[], async |old, new| {
+        new.promote(true).await;
+        new.write(10..15).await;
+        new.alter(LinkAction::Delete).await;
+        let backup = new.back_up().await;
+        old.write(30..50).await;
+        new.link_to(old).await;
+        new.until("a stop", |it| it.state == PartitionState::Diverged).await;
+        new.alter(LinkAction::Resync(vec!["t".into()])).await;
+        new.check_equal(old).await;
+        new.machines.sim.kill(new.nodes[2].machine());
+        new.machines.sim.replace_disk(new.nodes[2].machine(), 1);
+        new.recover(2, backup, false).await;
+        assert_eq!(new.read("t").await, Vec::from_iter((0..10).chain(30..50)));
+    });
+}
+
+#[test]
 fn after_a_quorum_recovery_no_mirror_is_compacted_with_configs_that_its_source_cannot_confirm() {
     for is_recreated in [false, true] {
         play(&COMPACTED[..2], async move |old, new| {

@@ -131,10 +131,15 @@ fn log_ends(shard: &Shard, only_internal: bool) -> (Vec<LogEnd>, Vec<Raise>) {
 
 /// The newest epoch whose start is still in the log. An epoch without records counts, because its
 /// leader may have committed older records in it; an epoch that was truncated away does not.
-/// Nor does one from before a mirror's promotion, because batches of lower epochs can follow it.
+/// Nor does one from before a mirror's promotion, because batches of lower epochs can follow it,
+/// or the epoch of a truncation, which even an empty log begins.
 fn newest_epoch(image: &Image, log: &Log) -> Option<LeaderEpoch> {
     let mirror = image.links().partition(log.partition());
-    let is_own =
-        |epoch| mirror.is_none_or(|it| it.promotion.as_ref().is_some_and(|it| it.epoch <= epoch));
+    let is_own = |epoch| {
+        mirror.is_none_or(|it| {
+            it.promotion.as_ref().is_some_and(|it| it.epoch <= epoch)
+                && it.truncation.is_none_or(|it| it.epoch < epoch)
+        })
+    };
     log.leader_epoch().filter(|it| is_own(*it) && log.epoch_end(*it).is_some()).or(log.last_epoch())
 }
