@@ -58,7 +58,7 @@ pub(crate) async fn find(
                 return DiscoveredCluster { cluster_id, founders: Some(founders), formats };
             }
             Err(why) if last_logged.as_ref() != Some(&why) => {
-                tracing::info!("no cluster yet: {why}");
+                tracing::info!("looking for a cluster to join or create: {why}");
                 last_logged = Some(why);
             }
             Err(_) => {}
@@ -80,7 +80,7 @@ fn initial_voters(
     add(me.disk.get(), me.id, &me.address);
     for (id, address, reported) in others {
         let Some(reported) = reported else {
-            return Err(format!("coordinator {id} at {address} does not respond"));
+            return Err(format!("coordinator {id} at {address} has not responded yet"));
         };
         if reported.id != *id {
             return Err(format!("{address} is coordinator {}, not {id}", reported.id));

@@ -65,7 +65,7 @@ fn submit_secrets(fixture: &Fixture, ours: &CertificateAuthority, port: u16) -> 
     // Change the password with the CLI.
     fs::write(fixture.dir.join("second.password"), second).unwrap();
     let output = Command::new(paths::corelog().unwrap())
-        .args(["user", "add", "alice", "--bootstrap", &fixture.plan.bootstrap()])
+        .args(["user", "add", "alice", "--replace", "--bootstrap", &fixture.plan.bootstrap()])
         .arg("--password-file")
         .arg(fixture.dir.join("second.password"))
         .output()

@@ -171,7 +171,7 @@ ABSENT = [
         group.consumer.max.assignment.interval.ms group.consumer.min.assignment.interval.ms
         group.coordinator.append.linger.ms group.coordinator.background.threads group.coordinator.threads
         offsets.commit.timeout.ms offsets.load.buffer.size offsets.topic.compression.codec"""),
-    ("one log directory, one shard per core: no threads, checkpoints or purgatories to tune", """
+    ("one shard per core: no threads, checkpoints or purgatories to tune", """
         delete.records.purgatory.purge.interval.requests fetch.purgatory.purge.interval.requests
         log.dir.failure.timeout.ms log.flush.offset.checkpoint.interval.ms
         log.flush.start.offset.checkpoint.interval.ms num.replica.alter.log.dirs.threads
@@ -188,6 +188,9 @@ for reason, names in ABSENT:
 # Kafka's authorizer reads super.users; it is not a broker config. Corelog has its own key for it.
 KNOWN += [(re.escape(command), r"- super\.users=.*", "super users are named outside of Kafka's settings")
           for command in (BROKER, TYPES)]
+
+KNOWN += [(re.escape(command), r"\+ remote\.log\.(cache\.bytes|snapshot\.interval\.ms)=.*",
+           "tiered storage has settings of its own") for command in (BROKER, TYPES)]
 
 # Requests that only Kafka serves.
 UNSERVED = [

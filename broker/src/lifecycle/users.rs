@@ -29,7 +29,7 @@ pub(super) async fn create_initial(shard: &Rc<Shard>) -> Result<(), String> {
     if image.decoy_key().is_some() {
         tracing::warn!(
             users = names,
-            "initial users were not created: the cluster has had users before; see 'corelog user add'"
+            "initial users were not created: the cluster has had users before; see 'corelog user create'"
         );
         return Ok(());
     }

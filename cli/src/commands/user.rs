@@ -16,7 +16,7 @@ use crate::support::print::{new_table, print_line, print_result};
 /// Subcommands of `corelog user`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum UserCommand {
-    /// Create a user, or change the password of an existing user.
+    /// Create a user, or change a password with --replace.
     #[command(after_help = "\
 The password is hashed locally; the cluster stores only the credentials needed for SCRAM-SHA-256, SCRAM-SHA-512 and
 PLAIN. A trailing newline in the file is ignored. Connections that used the old password are closed within
@@ -24,6 +24,7 @@ seconds.
 
 Examples:
   corelog user create alice --password-file alice.password
+  corelog user create alice --password-file new.password --replace
   head -c 24 /dev/urandom | base64 | corelog user create alice --password-file -")]
     #[command(visible_alias = "add")]
     Create(CreateArgs),
@@ -42,6 +43,9 @@ pub(crate) struct CreateArgs {
     /// File that contains the password; `-` reads standard input.
     #[arg(long, value_name = "FILE")]
     password_file: PathBuf,
+    /// Change the password if the user exists, which closes the user's connections.
+    #[arg(long)]
+    replace: bool,
     /// Print one JSON object.
     #[arg(long)]
     json: bool,
@@ -86,6 +90,11 @@ pub(crate) fn run(command: UserCommand, out: &mut dyn Write) -> Result<(), CliEr
                 let password = password(&args.password_file)?;
                 let (name, users) = (&args.name, admin.list_users().await);
                 let is_new = users.ok().map(|all| all.iter().all(|(it, _)| it != name));
+                if is_new == Some(false) && !args.replace {
+                    return Err(CliError::Usage(format!(
+                        "user {name} exists; --replace changes the password and closes the user's connections"
+                    )));
+                }
                 admin.set_password(name, &password).await?;
                 let text = if is_new == Some(true) {
                     format!("created user {name}")

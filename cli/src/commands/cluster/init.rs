@@ -64,6 +64,7 @@ pub(crate) struct InitArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The new node gets the next id, and the settings and files of node 2, including your changes to them.
+It is no coordinator, so it needs none of the settings under [defaults].
 See docs/user/runbooks/add-broker.md.
 
 Examples:
@@ -208,7 +209,8 @@ pub(super) fn add_host(args: &AddHostArgs, out: &mut dyn Write) -> Result<(), Cl
         }
         _ => format!("copy its files to /etc/corelog on {host}, and start corelog-server there"),
     };
-    let text = format!("{dir}: {start}\nthen give it partitions with: corelog cluster reassign");
+    let text =
+        format!("{dir}: {start}\nthen see how it gets partitions: corelog cluster balancer status");
     print_result(out, args.common.json, &json!({ "id": id, "host": host, "dir": dir }), &text)
 }
 

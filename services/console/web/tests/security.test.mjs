@@ -187,6 +187,7 @@ test("a session has a strict cookie, and ends at sign-out and with the password"
       "user",
       "add",
       "spare",
+      "--replace",
       "--password-file",
       "-",
       "-b",

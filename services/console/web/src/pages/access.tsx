@@ -129,7 +129,14 @@ function SetPassword({ user, close }: Closable & { user?: string }) {
     <Change
       title={user ? `Change the password of ${user}` : "Add a user"}
       verb="Save"
-      command={useCli()("user", "create", name || "NAME", "--password-file", "FILE")}
+      command={useCli()(
+        "user",
+        "create",
+        name || "NAME",
+        "--password-file",
+        "FILE",
+        ...(user ? ["--replace"] : []),
+      )}
       run={run}
       close={close}
     >
