@@ -65,6 +65,8 @@ impl Transactions {
         for topic in [tiered, new(TOPICS[1]).config("cleanup.policy", "compact")] {
             eventually(&site.world, &topic.name, async || admin.create_topic(&topic).await).await;
         }
+        // A restore knows an empty topic only from a backup in the object store.
+        site.world.sleep(Duration::from_secs(3)).await;
         Self { seeded: SeededRng::new(seed), outcomes: Vec::new(), open: None }
     }
 
