@@ -18,6 +18,7 @@ use crate::schema::{KEY_ID, OFFSET_ID, PARTITION_ID, VALUE_ID};
 pub type StoredRow = (i32, i64, Option<Vec<u8>>, Option<Vec<u8>>);
 
 /// Returns the sorted rows of the table of topic `id`, and the number of its unused files.
+/// Files of later epochs do not count, because a sweep must leave them for a possible successor.
 ///
 /// # Errors
 /// A file of any snapshot is missing, or one that is read is corrupt.
@@ -55,8 +56,10 @@ pub async fn read_back(
         }
     }
     rows.sort_unstable();
-    let (used, stored) =
-        (used_files(&objects, Some(name), &metadata).await?, objects.list(|_| true).await?);
+    let (used, stored) = (
+        used_files(&objects, Some(name), &metadata).await?,
+        objects.list(|it| it.epoch() <= entry.epoch).await?,
+    );
     if stored.iter().filter(|it| used.binary_search(&it.nonce()).is_ok()).count() < used.len() {
         return Err(Error::Missing("of an older snapshot".to_owned()));
     }
