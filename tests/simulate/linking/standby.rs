@@ -291,7 +291,8 @@ impl Schedule {
         self.standby.set_paused(false).await;
     }
 
-    /// A broker misses a resync, the metadata loses it, and that broker then leads.
+    /// Resyncs a mirror while one broker is down, and recovers from a backup taken before that.
+    /// Then checks the records while each of the other brokers is down.
     async fn lose_resync(&mut self) {
         let (sim, brokers) = (self.standby.machines.sim.clone(), self.standby.nodes[1..].to_vec());
         sim.end_process(brokers[2].machine());

@@ -1,6 +1,7 @@
 //! Scenarios of one mirrored partition: each reason to stop, promotions, and group offsets.
 
 mod group_offsets;
+mod recovery;
 mod share_groups;
 
 use std::ops::Range;
@@ -188,76 +189,6 @@ fn a_source_that_is_restored_with_the_same_epochs_is_copied_again_by_every_repli
         new.check_stop(PartitionState::Diverged, 0..20, 0).await;
         new.check_equal(old).await;
     });
-}
-
-#[test]
-fn a_quorum_recovery_keeps_a_resync_that_a_replica_and_a_group_have_missed() {
-    for loses_adoption in [false, true] {
-        play(&[], async move |old, new| {
-            new.commit("g", 0).await;
-            let mut backup = new.back_up().await;
-            if loses_adoption {
-                backup.records.retain(|it| !matches!(it, metadata::Record::Link(_)));
-            }
-            diverge_in_same_epoch(old, new).await;
-            new.until("a stop", |it| it.state == PartitionState::Diverged).await;
-            new.commit("g", 20).await;
-            new.kill(&new.nodes[1..2]);
-            new.world.sleep(8 * SECOND).await;
-            new.alter(LinkAction::Resync(vec!["t".into()])).await;
-            new.until_caught_up().await;
-            old.kill(&old.nodes);
-            new.recover(2, backup, false).await;
-            assert_eq!(new.committed("g").await, 0);
-            assert_eq!(new.read("t").await, Vec::from_iter((0..10).chain(30..50)));
-            let replicas = new.replicas(&new.topic_ids().await).await;
-            assert_eq!(replicas.len(), 3);
-            assert!(replicas.iter().all(|it| *it == replicas[0]));
-        });
-    }
-}
-
-#[test]
-fn an_empty_replica_does_not_win_the_election_after_a_lost_failback() {
-    play(&[], async |old, new| {
-        new.promote(true).await;
-        new.write(10..15).await;
-        new.alter(LinkAction::Delete).await;
-        let backup = new.back_up().await;
-        old.write(30..50).await;
-        new.link_to(old).await;
-        new.until("a stop", |it| it.state == PartitionState::Diverged).await;
-        new.alter(LinkAction::Resync(vec!["t".into()])).await;
-        new.check_equal(old).await;
-        new.machines.sim.kill(new.nodes[2].machine());
-        new.machines.sim.replace_disk(new.nodes[2].machine(), 1);
-        new.recover(2, backup, false).await;
-        assert_eq!(new.read("t").await, Vec::from_iter((0..10).chain(30..50)));
-    });
-}
-
-#[test]
-fn after_a_quorum_recovery_no_mirror_is_compacted_with_configs_that_its_source_cannot_confirm() {
-    for is_recreated in [false, true] {
-        play(&COMPACTED[..2], async move |old, new| {
-            let backup = new.back_up().await;
-            old.set("cleanup.policy", "delete").await;
-            old.write(10..30).await;
-            old.world.sleep(35 * SECOND).await;
-            old.admin.delete_topic("t").await.unwrap();
-            if is_recreated {
-                create_topic(&old.cluster, "t", 1, &[]).await;
-            }
-            new.recover(2, backup, false).await;
-            let resume = LinkSettings { paused: Some(false), ..Default::default() };
-            let error = new.admin.alter_link(NAME, LinkAction::Alter(Box::new(resume))).await;
-            assert!(error.unwrap_err().to_string().contains("such as 't'"));
-            new.set("cleanup.policy", "delete").await;
-            new.set_paused(false).await;
-            new.world.sleep(90 * SECOND).await;
-            assert_eq!(new.read("t").await, Vec::from_iter(0..30));
-        });
-    }
 }
 
 #[test]
