@@ -332,7 +332,8 @@ pub enum MirrorEvent {
     Drained,
     /// The promotion is committed.
     Promoted(Promotion),
-    /// From any replica after a quorum recovery: its copy of [`crate::recovery::known_resyncs`].
+    /// Restore the truncation and the rewinds that a broker has saved on its disk. Any replica
+    /// sends this after a quorum recovery; see [`crate::recovery::known_resyncs`].
     Recover(Box<MirrorPartition>),
 }
 

@@ -184,7 +184,8 @@ fn changed(before: Option<&Link>, settings: LinkSettings) -> Result<Link, LinkEr
     })
 }
 
-/// Fails if a compacted mirror follows a source whose configs `report` has not copied.
+/// Fails if the sync that produced `report` did not copy the configs of a compacted mirror, unless
+/// its `cleanup.policy` is set on this cluster.
 fn check_confirmed(shard: &Shard, link: &str, report: &SyncReport) -> Result<(), LinkError> {
     let (image, copied) = (shard.view.image(), BTreeSet::from_iter(&report.topics));
     let mirrors = image.links().mirrors_of(link);

@@ -229,7 +229,8 @@ fn add_lost_overrides(
         } else if lost.get(key).or(own.get(key)) == Some(stored) {
             keys.push(key);
         } else if key == "cleanup.policy" {
-            // The policies differ, so it is unknown whether retention may delete anything.
+            // The checkpoint and the metadata disagree on the cleanup policy, and either may be
+            // the newer one. Unlimited retention is safe with both.
             for (key, _) in &limits[..2] {
                 lost.insert((*key).to_owned(), "-1".to_owned());
                 keys.push(key);

@@ -147,7 +147,7 @@ impl Draft<'_> {
             }
         }
         self.add_link_record(LinkRecord::Partition(id, Box::new(state)));
-        // Replicas look for a truncation when their partition changes.
+        // Brokers check for a pending truncation only when the partition's record changes.
         if let Some(partition) = self.image.partition(id.topic, id.index) {
             let mut record = partition.to_record(id.topic, id.index);
             record.partition_epoch += 1;

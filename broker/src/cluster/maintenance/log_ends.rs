@@ -85,7 +85,7 @@ pub(super) async fn report(shard: Rc<Shard>) {
 type Raise = (TopicPartition, LeaderEpoch, MirrorEvent);
 
 /// Returns a request to raise a mirror partition's leader epoch if its log has begun a higher one.
-/// The controller cannot see that in a log end report, which has only the source's epochs.
+/// The election chooses its epoch from those of the batches, which in a mirror are the source's.
 fn raise(image: &Image, log: &Log) -> Option<Raise> {
     let (id, begun) = (log.partition(), log.leader_epoch()?);
     let waiting =

@@ -34,7 +34,8 @@ const WINDOW_BYTES: usize = 64 * 1024;
 const RATIO_MAX: usize = 255;
 /// The expansion that the first attempt at a block allows for, and the factor for each retry.
 const RATIO_GUESS: usize = 16;
-/// Holds every block of the Java client and of librdkafka.
+/// The least output space of the first attempt. The Java client and librdkafka write no larger
+/// blocks, so theirs need no retry.
 const FIRST_GUESS_BYTES: usize = 64 * 1024;
 
 /// A structurally complete frame with no trailing bytes. Block contents are not yet validated.
