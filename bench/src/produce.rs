@@ -158,7 +158,13 @@ async fn send_all(shared: Rc<Shared>, lane: Rc<Lane>, connection: BatchConnectio
     let acks = [Acks::None, Acks::Leader].into_iter().find(|it| it.wire() == plan.acks);
     let mut in_flight = FuturesUnordered::new();
     loop {
-        while in_flight.len() < plan.in_flight as usize && !round.is_stopped() {
+        if in_flight.is_empty() {
+            connection.ready().await;
+        }
+        while in_flight.len() < plan.in_flight as usize
+            && !round.is_stopped()
+            && connection.can_send()
+        {
             let batches = lane.next_request(plan.request_batches as usize);
             if batches.is_empty() {
                 break;
@@ -174,6 +180,7 @@ async fn send_all(shared: Rc<Shared>, lane: Rc<Lane>, connection: BatchConnectio
         shared.capacity.notify_one();
         let woken = lane.wake.notified().map(|()| None);
         let completed = match in_flight.is_empty() {
+            true if !connection.can_send() => continue,
             true if lane.is_closed.get() || round.is_stopped() => break,
             true => woken.await,
             false => or(in_flight.next(), woken).await,

@@ -197,7 +197,8 @@ impl<'w> Producer<'w> {
     }
 
     fn has_capacity(&self, link: &Link<'_>) -> bool {
-        matches!(link, Link::Connected(_, requests) if requests.len() < self.settings.in_flight_max)
+        let Link::Connected(connection, requests) = link else { return false };
+        requests.len() < self.settings.in_flight_max && connection.can_send()
     }
 
     /// Sends requests until none is due, and returns what to wait for.

@@ -166,8 +166,9 @@ async fn rebuild_remote_log(
     if !is_consistent {
         return Err(TieringError::TooLarge("remote log"));
     }
-    if rebuilt.next() < committed_end || has_hole {
-        tracing::error!(partition = %id, end = rebuilt.next(), committed_end, "the object store lacks segments that were uploaded; consumers skip their offsets");
+    let lacks_oldest = start < rebuilt.start().min(committed_end);
+    if lacks_oldest || has_hole || rebuilt.next() < committed_end {
+        tracing::error!(partition = %id, start = rebuilt.start(), end = rebuilt.next(), committed_end, "the object store lacks segments that were uploaded; consumers skip their offsets");
     }
     tracing::info!(partition = %id, start, end = rebuilt.next(), segments = segments.len(), "recovered a remote log from the object store");
     Ok(Some(rebuilt))

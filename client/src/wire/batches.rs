@@ -41,11 +41,22 @@ impl BatchConnection {
         self.peer.init_producer().await.map(|it| (it.id.get(), it.epoch.get()))
     }
 
+    /// As [`RawConnection::can_send`](crate::RawConnection::can_send).
+    pub fn can_send(&self) -> bool {
+        let peer = &self.peer;
+        each!(peer, it => it.channel()).try_admit().is_some()
+    }
+
+    /// Waits until a request could be sent.
+    pub async fn ready(&self) {
+        self.peer.admit().await;
+    }
+
     /// Queues one batch for each given partition index. The future completes with the response or,
     /// with [`Acks::None`], when the request is written.
     ///
     /// # Errors
-    /// Fails if the connection is closed or has too many requests in flight. The future fails if
+    /// Fails if the connection is closed or [`Self::can_send`] is false. The future fails if
     /// the connection is lost or a batch is rejected.
     pub fn produce<I: Iterator<Item = (i32, Bytes)>>(
         &self,

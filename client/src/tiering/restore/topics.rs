@@ -299,10 +299,10 @@ impl Restore<'_> {
             let first = segments.first().map_or(start, |it| it.name.base.max(start));
             it.offsets = first..segments.last().map_or(start, |it| it.name.end);
             let committed = if found.generation == known.generation { known.next } else { 0 };
-            it.lost = missing_offsets(
-                segments,
-                start..it.offsets.end.max(committed).max(found.committed_end),
-            );
+            let committed = committed.max(found.committed_end);
+            // An empty remote log begins with its first upload, which retention may precede.
+            let expected_from = if committed > start { start } else { first };
+            it.lost = missing_offsets(segments, expected_from..it.offsets.end.max(committed));
             it.restored.leader_epoch = known.leader_epoch.max(found.leader_epoch);
             (it.restored.generation, it.restored.start) = (found.generation, start);
             it.old_end = old_end(segments, start);

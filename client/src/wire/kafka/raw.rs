@@ -75,11 +75,16 @@ impl RawConnection {
         self.0.channel().read_in_batches();
     }
 
+    /// False while [`in_flight_max`](crate::ClusterConfig::in_flight_max) requests are in flight,
+    /// and during a SASL re-authentication with Apache Kafka, which allows no other request.
+    pub fn can_send(&self) -> bool {
+        self.0.channel().try_admit().is_some()
+    }
+
     /// Queues `request` in the highest version that both sides support, up to `version_max`.
     ///
     /// # Errors
-    /// [`ChannelError::Lost`] if the connection is closed or already has
-    /// [`in_flight_max`](crate::ClusterConfig::in_flight_max) requests in flight;
+    /// [`ChannelError::Lost`] if the connection is closed or [`Self::can_send`] is false;
     /// [`ChannelError::Unsupported`] if the broker has no suitable version.
     pub fn send<'q, Q: Request + Wire<'q>>(
         &self,
@@ -96,7 +101,7 @@ impl RawConnection {
     /// request is written to the socket, and must not be decoded.
     ///
     /// # Errors
-    /// [`ChannelError::Lost`] if the connection is closed or has too many requests in flight;
+    /// [`ChannelError::Lost`] if the connection is closed or [`Self::can_send`] is false;
     /// [`ChannelError::Unsupported`] if the broker has no suitable Produce version.
     pub fn produce<'b>(
         &self,
@@ -119,6 +124,10 @@ impl RawConnection {
         })
     }
 
+    fn version(&self, api: Api, version_max: i16) -> Result<Version, ChannelError> {
+        Ok(version_of(api, self.0.shared.version(api)?.number.min(version_max)))
+    }
+
     fn submit(
         &self,
         api: Api,
@@ -126,13 +135,13 @@ impl RawConnection {
         submit: impl FnOnce(Admission, Version) -> Result<Pending, ChannelError>,
     ) -> Result<PendingResponse, ChannelError> {
         let shared = &self.0.shared;
-        let version = version_of(api, shared.version(api)?.number.min(version_max));
+        let version = self.version(api, version_max)?;
         let admission = shared.channel.try_admit().ok_or_else(|| shared.channel.lost())?;
         let pending = submit(admission, version)?;
         Ok(PendingResponse { connection: self.0.clone(), pending, api, version })
     }
 
-    /// Like [`Self::send`], and waits for the response.
+    /// Like [`Self::send`], but waits until the request can be sent, and then for the response.
     ///
     /// # Errors
     /// As [`Self::send`], and [`ChannelError::TimedOut`] after `timeout`, which closes the
@@ -143,11 +152,12 @@ impl RawConnection {
         version_max: i16,
         timeout: Duration,
     ) -> Result<RawResponse, ChannelError> {
-        let PendingResponse { connection, pending, api, version } =
-            self.send(request, version_max)?;
-        let shared = &self.0.shared;
+        let (shared, api) = (&self.0.shared, Q::API);
+        let version = self.version(api, version_max)?;
+        let admission = shared.channel.admit().await;
+        let pending = shared.submit(admission, Expect::Response, request, version)?;
         let frame = shared.channel.response(&shared.world, pending, timeout).await?;
-        Ok(RawResponse { connection, frame, api, version })
+        Ok(RawResponse { connection: self.0.clone(), frame, api, version })
     }
 }
 
