@@ -307,5 +307,10 @@ pub(super) mod tests {
         );
         assert_eq!((config.bootstrap.len(), config.mechanism), (2, SaslMechanism::Plain));
         assert!(!format!("{driver:?}").contains("sesame"));
+
+        let mut config =
+            ClusterConfig { mechanism: SaslMechanism::ScramSha256, ..ClusterConfig::default() };
+        driver.configure(&mut config, false).unwrap();
+        assert_eq!(config.mechanism, SaslMechanism::ScramSha256);
     }
 }

@@ -79,7 +79,10 @@ impl ConnectionSettings {
         }
         config.client_id.clone_from(&self.client_id);
         config.request_timeout = Duration::from_micros(self.request_timeout);
-        config.mechanism = self.mechanism;
+        // The command line takes precedence, as for the other settings.
+        if config.mechanism == SaslMechanism::default() {
+            config.mechanism = self.mechanism;
+        }
         if self.uses_tls && config.trust.is_none() {
             config.trust = Some(self.trust()?);
         }
