@@ -39,7 +39,10 @@ pub(crate) fn upgrade_rollback_and_finalize(
     expect(&describe(injector)?, "possible after 'corelog cluster finalize'")?;
     let last = injector.cluster.brokers.len() - 1;
     change(&mut injector.cluster.brokers[last], Some(older))?;
-    expect(&describe(injector)?, &is_behind)?;
+    // The answer must not depend on which broker the command happens to ask.
+    for _ in 0..10 {
+        expect(&describe(injector)?, &is_behind)?;
+    }
     expect_finalize_to_fail(injector, &is_behind)?;
 
     change_coordinators(injector, Some(older))?;

@@ -1,5 +1,6 @@
 """Watches the node processes, and collects diagnostics when the clients stall."""
 
+import contextlib
 import os
 import re
 import sys
@@ -13,7 +14,19 @@ from readers import PIPELINE
 
 SAMPLE_INTERVAL = 5
 
-Sample = namedtuple("Sample", "seconds pid resident_mib descriptors threads metadata_bytes")
+# A broker keeps the files of existing segments open, up to a limit, so their number follows the
+# data. `descriptors` counts all others, including those of deleted segments.
+Sample = namedtuple("Sample", "seconds pid resident_mib descriptors segment_files threads metadata_bytes")
+SEGMENT_FILE = re.compile(r"/topics/.*\.(log|index)$")
+
+
+def open_files(pid):
+    """Returns what each descriptor of a process refers to."""
+    files = []
+    for descriptor in os.listdir(f"/proc/{pid}/fd"):
+        with contextlib.suppress(FileNotFoundError):
+            files.append(os.readlink(f"/proc/{pid}/fd/{descriptor}"))
+    return files
 
 
 class Monitor(threading.Thread):
@@ -51,9 +64,10 @@ class Monitor(threading.Thread):
                 self.report.anomaly("node exited", f"node {node.id} with {process.returncode}")
             return None
         try:
-            counts = [len(os.listdir(f"/proc/{process.pid}/{it}")) for it in ("fd", "task")]
+            files, threads = open_files(process.pid), len(os.listdir(f"/proc/{process.pid}/task"))
+            segment_files = sum(1 for it in files if SEGMENT_FILE.search(it))
             return Sample(round(self.report.seconds()), process.pid, round(node.resident_mib()),
-                          *counts, metadata_bytes)
+                          len(files) - segment_files, segment_files, threads, metadata_bytes)
         # A fault has just ended the process.
         except (OSError, TypeError):
             return None

@@ -34,12 +34,13 @@ class SignIn(Workload):
         return self.cluster.run(*arguments, "--json", "-b", bootstrap, f"--user={user}", f"--user-password-file={self.cluster.work / secret}")
 
     def change_tokens(self):
-        """A token whose revocation has an unknown outcome is in neither list."""
+        """A token whose creation or revocation has an unknown outcome is in neither list. It expires
+        after its lifetime, so that the metadata does not grow."""
         self.stopping.wait(2)
         if len(self.valid) > 2:
             if self.run_as("alice", "password", QUORUM, "token", "expire", (token := self.valid.pop(0))["id"]).returncode == 0:
                 self.revoked.append(token)
-        elif (done := self.run_as("alice", "password", QUORUM, "token", "create")).returncode == 0:
+        elif (done := self.run_as("alice", "password", QUORUM, "token", "create", "--max-lifetime=15m")).returncode == 0:
             self.valid.append(json.loads(done.stdout))
             self.report.advance("change_tokens")
 

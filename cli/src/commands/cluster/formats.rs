@@ -12,9 +12,9 @@ use crate::support::print::{print_line, print_result, text_output};
 
 /// The cluster's format level and whether it can be raised.
 pub(super) enum FormatStatus {
-    /// The queried broker runs a release that predates format levels.
+    /// Every broker runs a release that predates format levels.
     Unknown,
-    /// The cluster already uses the highest level that the broker supports.
+    /// The cluster already uses the highest level that any broker supports.
     Newest(FormatLevels),
     /// A higher level can be finalized now.
     Upgradable(FormatLevels),
@@ -24,7 +24,7 @@ pub(super) enum FormatStatus {
 
 /// Queries the current format level and checks whether it can be raised.
 pub(super) async fn status(admin: &Admin) -> Result<FormatStatus, CliError> {
-    let Some(formats) = admin.formats().await? else { return Ok(FormatStatus::Unknown) };
+    let Some(formats) = admin.highest_formats().await? else { return Ok(FormatStatus::Unknown) };
     if formats.level >= formats.supported {
         return Ok(FormatStatus::Newest(formats));
     }
