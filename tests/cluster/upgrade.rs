@@ -39,7 +39,7 @@ pub(crate) fn upgrade_rollback_and_finalize(
     expect(&describe(injector)?, "possible after 'corelog cluster finalize'")?;
     let last = injector.cluster.brokers.len() - 1;
     change(&mut injector.cluster.brokers[last], Some(older))?;
-    // The answer must not depend on which broker the command happens to ask.
+    // The output must not depend on which broker the command happens to ask.
     for _ in 0..10 {
         expect(&describe(injector)?, &is_behind)?;
     }
