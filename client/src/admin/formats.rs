@@ -9,7 +9,7 @@ use super::Admin;
 use crate::error::ClientError;
 use crate::wire::Peer;
 
-/// How long to wait for each broker when all are asked for their levels.
+/// How long to wait for each broker when all are asked for their format levels.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The version level of a cluster's on-disk and inter-node formats.
@@ -40,7 +40,8 @@ impl Admin {
         self.most_upgraded_broker().await?.kafka()?.formats().await
     }
 
-    /// Connects to the broker that supports the highest level, or to any if none reports one.
+    /// Connects to the broker that supports the highest format level, or to any broker if none
+    /// reports a level.
     async fn most_upgraded_broker(&self) -> Result<Peer, ClientError> {
         let ask = async |id| {
             let peer = self.cluster.peer(id).await.ok()?;

@@ -41,13 +41,14 @@ impl BatchConnection {
         self.peer.init_producer().await.map(|it| (it.id.get(), it.epoch.get()))
     }
 
-    /// As [`RawConnection::can_send`](crate::RawConnection::can_send).
+    /// False while too many requests are in flight, and during a SASL re-authentication with
+    /// Apache Kafka, which allows no other request.
     pub fn can_send(&self) -> bool {
         let peer = &self.peer;
         each!(peer, it => it.channel()).try_admit().is_some()
     }
 
-    /// Waits until a request could be sent.
+    /// Waits until [`Self::can_send`] is true.
     pub async fn ready(&self) {
         self.peer.admit().await;
     }

@@ -131,7 +131,8 @@ pub(super) async fn authenticate<C: KafkaTransport>(
     if let Some(lifetime) = identity.exchange(world, transport).await? {
         let ended = transport.channel().until_end();
         let renewing = reauthenticate(world.clone(), transport.downgrade(), identity, lifetime);
-        // On a busy thread, a background task may not run before the session expires.
+        // This has the priority of requests, because on a busy thread a background task could be
+        // delayed until the SASL session has expired.
         world.spawn(TaskClass::Serve, or(renewing, ended));
     }
     Ok(())

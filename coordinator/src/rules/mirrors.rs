@@ -147,7 +147,8 @@ impl Draft<'_> {
             }
         }
         self.add_link_record(LinkRecord::Partition(id, Box::new(state)));
-        // Brokers check for a pending truncation only when the partition's record changes.
+        // Write the partition's metadata record again, because only that makes its replicas check
+        // whether they must truncate the mirror's log.
         if let Some(partition) = self.image.partition(id.topic, id.index) {
             let mut record = partition.to_record(id.topic, id.index);
             record.partition_epoch += 1;

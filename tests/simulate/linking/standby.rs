@@ -292,7 +292,7 @@ impl Schedule {
     }
 
     /// Resyncs a mirror while one broker is down, and recovers from a backup taken before that.
-    /// Then checks the records while each of the other brokers is down.
+    /// Then stops each of the other brokers in turn, and checks the mirror's records each time.
     async fn lose_resync(&mut self) {
         let (sim, brokers) = (self.standby.machines.sim.clone(), self.standby.nodes[1..].to_vec());
         sim.end_process(brokers[2].machine());

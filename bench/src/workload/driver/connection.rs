@@ -79,7 +79,7 @@ impl ConnectionSettings {
         }
         config.client_id.clone_from(&self.client_id);
         config.request_timeout = Duration::from_micros(self.request_timeout);
-        // The command line takes precedence, as for the other settings.
+        // A --mechanism other than the default overrides the driver file's sasl.mechanism.
         if config.mechanism == SaslMechanism::default() {
             config.mechanism = self.mechanism;
         }

@@ -12,7 +12,7 @@ use crate::support::print::{print_line, print_result, text_output};
 
 /// The cluster's format level and whether it can be raised.
 pub(super) enum FormatStatus {
-    /// Every broker runs a release that predates format levels.
+    /// Every responding broker runs a release that predates format levels.
     Unknown,
     /// The cluster already uses the highest level that any broker supports.
     Newest(FormatLevels),

@@ -300,7 +300,8 @@ impl Restore<'_> {
             it.offsets = first..segments.last().map_or(start, |it| it.name.end);
             let committed = if found.generation == known.generation { known.next } else { 0 };
             let committed = committed.max(found.committed_end);
-            // An empty remote log begins with its first upload, which retention may precede.
+            // If no upload is known to have been committed, the offsets before the first segment
+            // are not lost: retention may have deleted them before the topic was tiered.
             let expected_from = if committed > start { start } else { first };
             it.lost = missing_offsets(segments, expected_from..it.offsets.end.max(committed));
             it.restored.leader_epoch = known.leader_epoch.max(found.leader_epoch);
