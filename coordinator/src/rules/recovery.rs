@@ -147,6 +147,10 @@ impl Draft<'_> {
     /// epoch are prefixes of one another. The longest log of the newest epoch therefore has every
     /// committed record that any of the logs has. Among equal logs, one may have missed a
     /// DeleteRecords request.
+    ///
+    /// A longer log that has begun a later epoch is preferred even if it no longer has that epoch.
+    /// This happens to the leader of a mirror, whose batches keep the source's lower epochs, and
+    /// the recovered metadata may not know that the partition was a mirror.
     fn elect_most_complete(
         &self,
         id: TopicPartition,
@@ -164,23 +168,27 @@ impl Draft<'_> {
         // A replica that has missed a resync reports again when it has discarded its records.
         let truncation = self.image.links().partition(id).and_then(|it| it.truncation);
         if truncation
-            .is_some_and(|due| current.iter().any(|it| it.end > 0 && it.mirror_epoch < due.epoch))
+            .is_some_and(|due| current.iter().any(|it| it.end > 0 && it.begun_epoch < due.epoch))
         {
             return None;
         }
         // `max_by_key` returns the last maximum; reversed, a tie goes to the preferred replica.
-        let best = current.iter().rev();
-        let best = best.max_by_key(|it| (it.leader_epoch, it.end, it.is_intact, it.start))?;
+        let newest = current.iter().rev();
+        let newest = newest.max_by_key(|it| (it.leader_epoch, it.end, it.is_intact, it.start))?;
+        let begun = newest.begun_epoch.max(newest.leader_epoch);
+        let later = current.iter().filter(|it| it.begun_epoch > begun && it.end > newest.end);
+        let best = later.max_by_key(|it| it.end).unwrap_or(newest);
         if !self.is_active(best.broker) {
             return None;
         }
         let used = self.image.deferred_markers(id).map(|it| it.leader_epoch);
-        let used = used.chain(current.iter().map(|it| it.leader_epoch));
+        let used = used.chain(current.iter().map(|it| it.leader_epoch.max(it.begun_epoch)));
         let used = used.chain(self.image.renamed_after(id));
         let used = used.fold(partition.leader_epoch, LeaderEpoch::max);
         // The most complete logs stay, whichever of them the recovered metadata had assigned.
         let rank = |id: BrokerId| {
-            current.iter().find(|it| it.broker == id).map(|it| (it.leader_epoch, it.end))
+            let report = current.iter().find(|it| it.broker == id);
+            report.map(|it| (id == best.broker, it.leader_epoch, it.end))
         };
         let mut others =
             Vec::from_iter(partition.replicas.iter().filter(|it| !partition.target.contains(it)));

@@ -234,11 +234,11 @@ pub struct LogEnd {
     pub broker: BrokerId,
     /// The broker epoch of that broker.
     pub broker_epoch: i64,
-    /// The newest leader epoch that has begun in the log, even if it has no records.
+    /// The newest leader epoch whose start is still in the log, even if it has no records.
     pub leader_epoch: LeaderEpoch,
-    /// For a mirror, the highest epoch that the log has begun; otherwise 0. It shows whether the
-    /// log has applied a [`crate::links::Truncation`].
-    pub mirror_epoch: LeaderEpoch,
+    /// The highest epoch that the log has ever begun; 0 below the format level of cluster links.
+    /// It also shows whether the log has applied a [`crate::links::Truncation`].
+    pub begun_epoch: LeaderEpoch,
     /// The log start offset; 0 below format level 5.
     pub start: i64,
     /// The log end offset.

@@ -51,15 +51,19 @@ encoded! {
 }
 
 impl Checkpoint {
-    /// A checksum that changes when a new checkpoint is needed. The tail of a remote log is not
-    /// included, because a listing finds its segments.
+    /// A checksum that changes when a new checkpoint is needed. It omits the segments in the tail
+    /// of a remote log, which a listing finds. It covers whether there are any, because only then
+    /// does the log's start show where the uploaded records begin.
     pub fn digest(&self, namespace: Namespace) -> u32 {
         let mut out = Vec::new();
         self.cluster_id.put(&mut out);
         self.topic.put(&mut out);
         (generation(self.metadata_version), self.log.generation, self.log.start).put(&mut out);
         match namespace {
-            Namespace::Tiered => self.log.manifests.put(&mut out),
+            Namespace::Tiered => {
+                self.log.manifests.put(&mut out);
+                self.log.last().is_some().put(&mut out);
+            }
             Namespace::Snapshots => self.log.tail.put(&mut out),
         }
         crc32c(&out)

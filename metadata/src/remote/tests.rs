@@ -179,6 +179,15 @@ fn manifests_and_checkpoints_round_trip_only_under_their_own_keys() {
                 .is_err()
         );
     }
+
+    // Only the first upload needs a new checkpoint.
+    let mut growing = Checkpoint { log: RemoteLog::default(), ..checkpoint };
+    let [empty, first, second] = [0, 10, 20].map(|base| {
+        let digest = growing.digest(Namespace::Tiered);
+        assert!(growing.log.add(segment(base, base + 10, 1)));
+        digest
+    });
+    assert!(empty != first && first == second);
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use metadata::Image;
 use metadata::links::{Mirror, MirrorPartition, MirrorState};
+use metadata::recovery::recovered_by_ms;
 use protocol::mutation::{self, Bug};
 use protocol::{ErrorCode, PartitionIndex, TopicPartition};
 
@@ -92,16 +93,21 @@ pub(super) fn unrenewed_ms(
     found: &OffsetAndMetadata,
     loaded_ms: i64,
 ) -> Option<i64> {
+    if !found.is_mirrored {
+        return None;
+    }
     let image = shard.view.image();
-    let (mirror, partition) = state_of(&image, topic, *index).filter(|_| found.is_mirrored)?;
+    let state = state_of(&image, topic, *index);
+    let Some((mirror, partition)) = state.filter(|it| !it.0.state.is_promoted()) else {
+        // Copying ended with the promotion, or with a quorum recovery that has lost the mirror.
+        let ended_ms = state.map(|it| it.0.since_ms).max(recovered_by_ms(&image))?;
+        return Some(shard.world.wall_ms().saturating_sub(ended_ms));
+    };
     // The link copies only the groups that this broker coordinates, so a copy that began before
     // `loaded_ms`, when the group coordinator loaded this group, did not renew its offsets.
     let copied_ms = Some(groups_copied(shard, mirror).offsets_ms).filter(|it| *it > loaded_ms);
     let copied_ms = partition.progress.caught_up_ms.min(copied_ms.unwrap_or(0));
-    Some(match mirror.state.is_promoted() {
-        true => shard.world.wall_ms().saturating_sub(mirror.since_ms),
-        false => copied_ms.saturating_sub(found.commit_ms),
-    })
+    Some(copied_ms.saturating_sub(found.commit_ms))
 }
 
 /// Deletes the share groups that never had a member here, have only read-only mirrors, and that the

@@ -29,14 +29,24 @@ fn report(
     id: TopicPartition,
     ends: &[(i32, i32, i64)],
 ) -> Option<(i32, i32)> {
-    let logs = ends.iter().map(|&(number, epoch, end)| LogEnd {
+    let ends = ends.iter().map(|&(number, epoch, end)| (number, epoch, epoch, end));
+    report_begun(cluster, id, &Vec::from_iter(ends))
+}
+
+/// Like [`report`], for (broker, leader epoch, highest epoch begun, log end offset).
+fn report_begun(
+    cluster: &mut Cluster,
+    id: TopicPartition,
+    ends: &[(i32, i32, i32, i64)],
+) -> Option<(i32, i32)> {
+    let logs = ends.iter().map(|&(number, epoch, begun, end)| LogEnd {
         partition: id,
         broker: broker(number.abs()),
         // A negative number stands for a report from before the broker's last restart.
         broker_epoch: cluster.image.broker(broker(number.abs())).unwrap().epoch
             + i64::from(number.min(0)),
         leader_epoch: LeaderEpoch::new(epoch).unwrap(),
-        mirror_epoch: LeaderEpoch::ZERO,
+        begun_epoch: LeaderEpoch::new(begun).unwrap(),
         end,
         is_intact: true,
         // Broker 3 has deleted its first record.
@@ -56,6 +66,18 @@ fn the_longest_log_of_the_newest_epoch_leads_once_all_replicas_have_reported() {
     assert_eq!(elected, Some((3, 3_000_001)));
     // A late report changes nothing.
     assert_eq!(report(&mut cluster, id, &[(1, 9, 1), (2, 4, 70), (3, 4, 80)]), elected);
+}
+
+#[test]
+fn a_later_leader_that_has_lost_its_epoch_wins_only_with_a_longer_log() {
+    for (ends, leader) in [
+        ([(1, 4, 4, 7), (2, 0, 5, 107), (3, 0, 0, 107)], 2),
+        ([(1, 4, 4, 70), (2, 0, 5, 7), (3, 2, 2, 900)], 1),
+        ([(1, 4, 6, 70), (2, 0, 5, 107), (3, 0, 0, 7)], 1),
+    ] {
+        let (mut cluster, id) = recovered(&[]);
+        assert_eq!(report_begun(&mut cluster, id, &ends), Some((leader, 3_000_001)), "{ends:?}");
+    }
 }
 
 #[test]

@@ -185,7 +185,7 @@ structs! {
 }
 
 /// The last byte of older releases is `is_intact`. Its second bit announces the log start offset,
-/// and its third bit the epoch of a mirror.
+/// and its third bit `begun_epoch`.
 impl Field for LogEnd {
     fn put(&self, out: &mut Vec<u8>) {
         self.partition.put(out);
@@ -193,13 +193,13 @@ impl Field for LogEnd {
         self.broker_epoch.put(out);
         self.leader_epoch.put(out);
         self.end.put(out);
-        let (has_start, is_mirror) = (self.start != 0, self.mirror_epoch != LeaderEpoch::ZERO);
-        out.push(u8::from(self.is_intact) | u8::from(has_start) << 1 | u8::from(is_mirror) << 2);
+        let (has_start, has_begun) = (self.start != 0, self.begun_epoch != LeaderEpoch::ZERO);
+        out.push(u8::from(self.is_intact) | u8::from(has_start) << 1 | u8::from(has_begun) << 2);
         if has_start {
             self.start.put(out);
         }
-        if is_mirror {
-            self.mirror_epoch.put(out);
+        if has_begun {
+            self.begun_epoch.put(out);
         }
     }
 
@@ -209,9 +209,9 @@ impl Field for LogEnd {
             (fields.take("broker epoch")?, fields.take("leader epoch")?);
         let (end, [flags]) = (fields.take("end")?, fields.array("flags")?);
         let start = if flags & 2 != 0 { fields.take("start")? } else { 0 };
-        let mirror_epoch =
-            if flags & 4 != 0 { fields.take("mirror epoch")? } else { LeaderEpoch::ZERO };
-        if flags >> 1 != u8::from(start != 0) | u8::from(mirror_epoch != LeaderEpoch::ZERO) << 1 {
+        let begun_epoch =
+            if flags & 4 != 0 { fields.take("begun epoch")? } else { LeaderEpoch::ZERO };
+        if flags >> 1 != u8::from(start != 0) | u8::from(begun_epoch != LeaderEpoch::ZERO) << 1 {
             return Err(DecodeError::Invalid(name));
         }
         Ok(Self {
@@ -219,7 +219,7 @@ impl Field for LogEnd {
             broker,
             broker_epoch,
             leader_epoch,
-            mirror_epoch,
+            begun_epoch,
             start,
             end,
             is_intact: flags & 1 == 1,

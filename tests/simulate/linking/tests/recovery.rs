@@ -7,10 +7,10 @@ fn a_quorum_recovery_keeps_a_resync_that_a_replica_and_a_group_have_missed() {
     for loses_adoption in [false, true] {
         play(&[], async move |old, new| {
             new.commit("g", 0).await;
-            let mut backup = new.back_up().await;
-            if loses_adoption {
-                backup.records.retain(|it| !matches!(it, metadata::Record::Link(_)));
-            }
+            let backup = match loses_adoption {
+                true => back_up_without_links(new).await,
+                false => new.back_up().await,
+            };
             diverge_in_same_epoch(old, new).await;
             new.until("a stop", |it| it.state == PartitionState::Diverged).await;
             new.commit("g", 20).await;
@@ -45,6 +45,51 @@ fn an_empty_replica_does_not_win_the_election_after_a_lost_failback() {
         new.machines.sim.replace_disk(new.nodes[2].machine(), 1);
         new.recover(2, backup, false).await;
         assert_eq!(new.read("t").await, Vec::from_iter((0..10).chain(30..50)));
+    });
+}
+
+/// Returns a backup that knows the topics, but not that they are mirrors.
+async fn back_up_without_links(site: &Site) -> metadata::backup::Backup {
+    let mut backup = site.back_up().await;
+    backup.records.retain(|it| !matches!(it, metadata::Record::Link(_)));
+    backup
+}
+
+#[test]
+fn a_former_leader_that_copied_nothing_does_not_win_the_election_after_a_lost_adoption() {
+    play(&[], async |old, new| {
+        let backup = back_up_without_links(new).await;
+        let leader = async || [ClusterNode::Broker(new.leader().await.try_into().unwrap())];
+        let first = leader().await;
+        new.kill(&first);
+        new.world.sleep(10 * SECOND).await;
+        new.restart(&first).await;
+        let idle = leader().await;
+        assert_ne!(first, idle);
+        new.kill(&idle);
+        new.world.sleep(10 * SECOND).await;
+        old.write(10..30).await;
+        new.world.sleep(10 * SECOND).await;
+        assert_eq!(new.read("t").await, Vec::from_iter(0..30));
+        new.recover(2, backup, false).await;
+        assert_eq!(new.read("t").await, Vec::from_iter(0..30));
+    });
+}
+
+#[test]
+fn copied_offsets_expire_a_whole_retention_time_after_a_recovery_that_lost_their_mirror() {
+    play(&[], async |old, new| {
+        old.commit("group", 3).await;
+        old.world.sleep(15 * SECOND).await;
+        let backup = back_up_without_links(new).await;
+        old.kill(&old.nodes);
+        old.world.sleep(320 * SECOND).await;
+        new.recover(2, backup, false).await;
+        new.world.sleep(240 * SECOND).await;
+        assert_eq!(new.committed("group").await, 3);
+        new.world.sleep(130 * SECOND).await;
+        let groups = new.admin.list_groups().await.unwrap();
+        assert!(groups.is_empty(), "{groups:?}");
     });
 }
 
