@@ -29,6 +29,8 @@ pub(crate) fn upgrade_rollback_and_finalize(
     let level = (described.split_once("formats: level "))
         .and_then(|(_, rest)| rest.split(|it: char| !it.is_ascii_digit()).next())
         .and_then(|digits| digits.parse::<u16>().ok())
+        // The releases that predate format levels use the formats of level 1.
+        .or(described.contains("formats: unknown").then_some(1))
         .ok_or_else(|| io::Error::other(format!("the format level is missing in:\n{described}")))?;
     let is_behind = format!("broker 3 supports only level {level}");
     change_brokers(injector, None)?;

@@ -61,8 +61,13 @@ impl Transactions {
     pub(super) async fn start(site: &Site, new: impl Fn(&str) -> NewTopic, seed: u64) -> Self {
         let tiered = new(TOPICS[0]).config("remote.storage.enable", "true");
         let tiered = tiered.config("local.retention.ms", "500");
+        let mut compacted = new(TOPICS[1]).config("cleanup.policy", "compact");
+        // Compaction removes aborted records, so it can hide a wrong abort from the check.
+        if seed % 4 >= 2 {
+            compacted = compacted.config("min.compaction.lag.ms", "86400000");
+        }
         let admin = site.admin().await;
-        for topic in [tiered, new(TOPICS[1]).config("cleanup.policy", "compact")] {
+        for topic in [tiered, compacted] {
             eventually(&site.world, &topic.name, async || admin.create_topic(&topic).await).await;
         }
         // A restore knows an empty topic only from a backup in the object store.
