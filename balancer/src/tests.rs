@@ -168,7 +168,7 @@ fn expanded(seed: u64) -> Model {
 
 #[test]
 fn random_clusters_with_noisy_reports_are_balanced_with_few_copies() {
-    let count = if std::env::var_os("CORELOG_QUICK").is_some() { 2_000 } else { 10_000 };
+    let count = if std::env::var_os("CORELOG_QUICK").is_some() { 1_000 } else { 10_000 };
     let (mut uneven_leaders, mut continued) = (0, 0);
     for seed in 0..count {
         let mut model = expanded(seed);
@@ -215,7 +215,8 @@ fn few_large_leaderships_are_balanced() {
         model.settle();
         deviation(&model.by_broker(|it, at| if at == 0 { it.traffic } else { 0 })).0 > 0.1
     };
-    assert_eq!((0..1_000).filter(is_uneven).count(), 0);
+    let count = if std::env::var_os("CORELOG_QUICK").is_some() { 200 } else { 1_000 };
+    assert_eq!((0..count).filter(is_uneven).count(), 0);
 }
 
 #[test]

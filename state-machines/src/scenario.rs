@@ -43,9 +43,15 @@ macro_rules! scenarios {
 }
 pub(crate) use scenarios;
 
-/// The number of random runs for a state machine test: `few`, or `many` if `CORELOG_LONG` is set.
-pub(crate) fn lives(few: u64, odds: u64) -> u64 {
-    if std::env::var_os("CORELOG_LONG").is_some() { odds } else { few }
+/// The number of random runs for a state machine test: `long` if `CORELOG_LONG` is set, at most
+/// 500 if `CORELOG_QUICK` is set, and otherwise `default`.
+pub(crate) fn run_count(default: u64, long: u64) -> u64 {
+    let is_set = |name| std::env::var_os(name).is_some();
+    match (is_set("CORELOG_LONG"), is_set("CORELOG_QUICK")) {
+        (true, _) => long,
+        (false, true) => default.min(500),
+        (false, false) => default,
+    }
 }
 
 #[test]

@@ -240,7 +240,8 @@ fn mutate(random: &mut Random, input: &[u8], donor: &[u8]) -> Vec<u8> {
 #[test]
 fn mutated_schemas_and_records_cause_no_panic() {
     on_small_stack(|| {
-        let rounds = std::env::var("SCHEMAS_MUTATIONS").map_or(10_000, |it| it.parse().unwrap());
+        let default = if std::env::var_os("CORELOG_QUICK").is_some() { 2_000 } else { 10_000 };
+        let rounds = std::env::var("SCHEMAS_MUTATIONS").map_or(default, |it| it.parse().unwrap());
         let mut corpus: Vec<_> = pairs()
             .iter()
             .map(|it| parse(text(it, "type").parse().unwrap(), text(it, "new")))

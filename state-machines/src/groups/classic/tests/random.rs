@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::*;
-use crate::scenario::{Rng, lives};
+use crate::scenario::{Rng, run_count};
 
 const STEPS: usize = 60;
 const CLIENTS: usize = 4;
@@ -353,7 +353,7 @@ impl Simulation {
 #[test]
 fn invariants_hold_under_random_events() {
     let mut seen = BTreeSet::new();
-    for seed in 1..=lives(2_000, 100_000) {
+    for seed in 1..=run_count(2_000, 100_000) {
         let outcome = std::panic::catch_unwind(|| {
             let mut simulation = Simulation::new(seed);
             for _ in 0..STEPS {

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::*;
-use crate::scenario::{Rng, lives};
+use crate::scenario::{Rng, run_count};
 
 const STEPS: usize = 80;
 const CLIENTS: usize = 5;
@@ -646,7 +646,7 @@ fn run_seed(seed: u64) -> Simulation {
 #[test]
 fn no_partition_has_two_consumers_under_random_events() {
     let mut seen = BTreeSet::new();
-    for seed in 1..=lives(2_000, 100_000) {
+    for seed in 1..=run_count(2_000, 100_000) {
         let outcome = std::panic::catch_unwind(|| run_seed(seed).seen);
         assert!(outcome.is_ok(), "seed {seed} failed; see the panic above");
         seen.extend(outcome.unwrap_or_default());

@@ -3,7 +3,7 @@
 //! Once the faults stop, every task must be active.
 
 use super::*;
-use crate::scenario::{Rng, lives};
+use crate::scenario::{Rng, run_count};
 
 const STEPS: usize = 100;
 const PROCESSES: usize = 3;
@@ -197,7 +197,7 @@ impl Simulation {
 
 #[test]
 fn no_task_is_active_twice_under_random_events() {
-    for seed in 1..=lives(500, 20_000) {
+    for seed in 1..=run_count(500, 20_000) {
         let mut simulation = Simulation::new(seed);
         for step in 0..STEPS {
             simulation.step();

@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::scenario::lives;
+use crate::scenario::run_count;
 
 /// A pseudo-random generator, so that each run is reproducible from its seed.
 struct Rng(u64);
@@ -283,7 +283,7 @@ impl Simulation {
 
 #[test]
 fn delivery_guarantees_hold_under_random_events() {
-    for seed in 0..lives(500, 200_000) {
+    for seed in 0..run_count(500, 200_000) {
         let outcome = std::panic::catch_unwind(|| {
             let mut simulation = Simulation::new(seed);
             for _ in 0..150 {
