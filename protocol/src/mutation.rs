@@ -123,6 +123,8 @@ bugs! {
     MirrorOffsetNotCapped,
     /// A copied group offset replaces one that a local client has committed.
     MirrorOverwritesCommit,
+    /// After a quorum recovery that has lost a mirror, a former leader without its records wins.
+    MirrorIdleLeaderElected,
     /// A link continues after a quorum recovery, which may have lost its promotion.
     StandbyLinkNotPaused,
     /// A link creates a mirror again although the object store has its records.

@@ -10,6 +10,7 @@ use metadata::record::{
 };
 use metadata::recovery::{LEADER_EPOCH_STEP, awaits_log_ends, missing_brokers};
 use metadata::remote::objects::Namespace;
+use protocol::mutation::{self, Bug};
 use protocol::{BrokerId, LeaderEpoch, TopicPartition, formats};
 
 use super::Draft;
@@ -177,6 +178,7 @@ impl Draft<'_> {
         let newest = newest.max_by_key(|it| (it.leader_epoch, it.end, it.is_intact, it.start))?;
         let begun = newest.begun_epoch.max(newest.leader_epoch);
         let later = current.iter().filter(|it| it.begun_epoch > begun && it.end > newest.end);
+        let later = later.filter(|_| !mutation::on(Bug::MirrorIdleLeaderElected));
         let best = later.max_by_key(|it| it.end).unwrap_or(newest);
         if !self.is_active(best.broker) {
             return None;

@@ -63,9 +63,8 @@ fn a_former_leader_that_copied_nothing_does_not_win_the_election_after_a_lost_ad
         let first = leader().await;
         new.kill(&first);
         new.world.sleep(10 * SECOND).await;
-        new.restart(&first).await;
         let idle = leader().await;
-        assert_ne!(first, idle);
+        new.restart(&first).await;
         new.kill(&idle);
         new.world.sleep(10 * SECOND).await;
         old.write(10..30).await;
