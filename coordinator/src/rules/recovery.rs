@@ -149,9 +149,10 @@ impl Draft<'_> {
     /// committed record that any of the logs has. Among equal logs, one may have missed a
     /// DeleteRecords request.
     ///
-    /// A longer log that has begun a later epoch is preferred even if it no longer has that epoch.
-    /// This happens to the leader of a mirror, whose batches keep the source's lower epochs, and
-    /// the recovered metadata may not know that the partition was a mirror.
+    /// One exception applies if the newest epoch has no records: a log that has begun a later epoch
+    /// and has newer records is preferred. The leader of a mirror loses its own epoch when it
+    /// copies batches with the source's lower epochs, and the recovered metadata may not know that
+    /// the partition was a mirror.
     fn elect_most_complete(
         &self,
         id: TopicPartition,
@@ -177,9 +178,13 @@ impl Draft<'_> {
         let newest = current.iter().rev();
         let newest = newest.max_by_key(|it| (it.leader_epoch, it.end, it.is_intact, it.start))?;
         let begun = newest.begun_epoch.max(newest.leader_epoch);
-        let later = current.iter().filter(|it| it.begun_epoch > begun && it.end > newest.end);
-        let later = later.filter(|_| !mutation::on(Bug::MirrorIdleLeaderElected));
-        let best = later.max_by_key(|it| it.end).unwrap_or(newest);
+        let later = current.iter().rev().filter(|it| {
+            it.begun_epoch > begun
+                && (it.last_epoch, it.end) > (newest.last_epoch, newest.end)
+                && !mutation::on(Bug::MirrorIdleLeaderElected)
+        });
+        let best = later.max_by_key(|it| (it.last_epoch, it.end, it.is_intact, it.start));
+        let best = best.unwrap_or(newest);
         if !self.is_active(best.broker) {
             return None;
         }

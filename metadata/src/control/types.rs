@@ -239,6 +239,8 @@ pub struct LogEnd {
     /// The highest epoch that the log has ever begun; 0 below the format level of cluster links.
     /// It also shows whether the log has applied a [`crate::links::Truncation`].
     pub begun_epoch: LeaderEpoch,
+    /// The leader epoch of the last record; 0 if there is none, or if `begun_epoch` is 0.
+    pub last_epoch: LeaderEpoch,
     /// The log start offset; 0 below format level 5.
     pub start: i64,
     /// The log end offset.

@@ -98,7 +98,7 @@ fn log_ends(shard: &Shard, only_internal: bool) -> (Vec<LogEnd>, Vec<Raise>) {
     let (image, broker) = (shard.view.image(), shard.node.broker_id);
     let Some(registration) = image.broker(broker) else { return Default::default() };
     let reports_start = image.formats() >= protocol::formats::REPLICATED_LOG_START;
-    let reports_begun = image.formats() >= protocol::formats::LINKS;
+    let reports_epochs = image.formats() >= protocol::formats::LINKS;
     let is_waiting = |log: &Log| {
         let id = log.partition();
         image.partition(id.topic, id.index).is_some_and(awaits_log_ends)
@@ -115,7 +115,11 @@ fn log_ends(shard: &Shard, only_internal: bool) -> (Vec<LogEnd>, Vec<Raise>) {
             leader_epoch: newest_epoch(&image, log)
                 .filter(|_| is_usable)
                 .unwrap_or(LeaderEpoch::ZERO),
-            begun_epoch: log.leader_epoch().filter(|_| reports_begun).unwrap_or_default(),
+            begun_epoch: log.leader_epoch().filter(|_| reports_epochs).unwrap_or_default(),
+            last_epoch: log
+                .last_epoch()
+                .filter(|_| reports_epochs && is_usable)
+                .unwrap_or_default(),
             start: if reports_start { log.log_start_offset().get() } else { 0 },
             end: if is_usable { log.log_end_offset().get() } else { 0 },
             is_intact: is_usable

@@ -29,17 +29,17 @@ fn report(
     id: TopicPartition,
     ends: &[(i32, i32, i64)],
 ) -> Option<(i32, i32)> {
-    let ends = ends.iter().map(|&(number, epoch, end)| (number, epoch, epoch, end));
+    let ends = ends.iter().map(|&(number, epoch, end)| (number, [epoch; 3], end));
     report_begun(cluster, id, &Vec::from_iter(ends))
 }
 
-/// Like [`report`], for (broker, leader epoch, highest epoch begun, log end offset).
+/// Like [`report`], with these epochs: the newest in the log, the highest begun, the last record's.
 fn report_begun(
     cluster: &mut Cluster,
     id: TopicPartition,
-    ends: &[(i32, i32, i32, i64)],
+    ends: &[(i32, [i32; 3], i64)],
 ) -> Option<(i32, i32)> {
-    let logs = ends.iter().map(|&(number, epoch, begun, end)| LogEnd {
+    let logs = ends.iter().map(|&(number, [epoch, begun, last], end)| LogEnd {
         partition: id,
         broker: broker(number.abs()),
         // A negative number stands for a report from before the broker's last restart.
@@ -47,6 +47,7 @@ fn report_begun(
             + i64::from(number.min(0)),
         leader_epoch: LeaderEpoch::new(epoch).unwrap(),
         begun_epoch: LeaderEpoch::new(begun).unwrap(),
+        last_epoch: LeaderEpoch::new(last).unwrap(),
         end,
         is_intact: true,
         // Broker 3 has deleted its first record.
@@ -69,11 +70,17 @@ fn the_longest_log_of_the_newest_epoch_leads_once_all_replicas_have_reported() {
 }
 
 #[test]
-fn a_later_leader_that_has_lost_its_epoch_wins_only_with_a_longer_log() {
+fn a_later_leader_that_has_lost_its_epoch_wins_only_with_newer_records() {
     for (ends, leader) in [
-        ([(1, 4, 4, 7), (2, 0, 5, 107), (3, 0, 0, 107)], 2),
-        ([(1, 4, 4, 70), (2, 0, 5, 7), (3, 2, 2, 900)], 1),
-        ([(1, 4, 6, 70), (2, 0, 5, 107), (3, 0, 0, 7)], 1),
+        // Broker 1 has led a mirror without copying anything.
+        ([(1, [4, 4, 0], 7), (2, [0, 5, 0], 107), (3, [0, 0, 0], 107)], 2),
+        // Broker 2 has also copied records that the source has lost since.
+        ([(1, [4, 4, 0], 7), (2, [0, 5, 0], 107), (3, [1, 6, 1], 15)], 3),
+        ([(1, [1, 1, 1], 15), (2, [0, 5, 0], 107), (3, [1, 6, 1], 15)], 1),
+        // Broker 2 was emptied after it had led, and broker 3 has diverged.
+        ([(1, [4, 4, 0], 70), (2, [0, 5, 0], 7), (3, [2, 2, 2], 900)], 1),
+        // Broker 1 has led after broker 2.
+        ([(1, [4, 6, 0], 70), (2, [0, 5, 0], 107), (3, [0, 0, 0], 7)], 1),
     ] {
         let (mut cluster, id) = recovered(&[]);
         assert_eq!(report_begun(&mut cluster, id, &ends), Some((leader, 3_000_001)), "{ends:?}");

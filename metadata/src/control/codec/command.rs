@@ -185,7 +185,7 @@ structs! {
 }
 
 /// The last byte of older releases is `is_intact`. Its second bit announces the log start offset,
-/// and its third bit `begun_epoch`.
+/// and its third bit `begun_epoch` and `last_epoch`.
 impl Field for LogEnd {
     fn put(&self, out: &mut Vec<u8>) {
         self.partition.put(out);
@@ -200,6 +200,7 @@ impl Field for LogEnd {
         }
         if has_begun {
             self.begun_epoch.put(out);
+            self.last_epoch.put(out);
         }
     }
 
@@ -209,8 +210,10 @@ impl Field for LogEnd {
             (fields.take("broker epoch")?, fields.take("leader epoch")?);
         let (end, [flags]) = (fields.take("end")?, fields.array("flags")?);
         let start = if flags & 2 != 0 { fields.take("start")? } else { 0 };
-        let begun_epoch =
-            if flags & 4 != 0 { fields.take("begun epoch")? } else { LeaderEpoch::ZERO };
+        let (begun_epoch, last_epoch) = match flags & 4 != 0 {
+            true => (fields.take("begun epoch")?, fields.take("last epoch")?),
+            false => (LeaderEpoch::ZERO, LeaderEpoch::ZERO),
+        };
         if flags >> 1 != u8::from(start != 0) | u8::from(begun_epoch != LeaderEpoch::ZERO) << 1 {
             return Err(DecodeError::Invalid(name));
         }
@@ -220,6 +223,7 @@ impl Field for LogEnd {
             broker_epoch,
             leader_epoch,
             begun_epoch,
+            last_epoch,
             start,
             end,
             is_intact: flags & 1 == 1,
