@@ -19,7 +19,7 @@ TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
 ANY_PORT = "127.0.0.1:0"
 STOP_TIMEOUT_SECONDS = 60
 
-_allocated_ports = set()
+_port_reservations = []
 _without_proxy = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
@@ -36,18 +36,20 @@ def free_port():
     """Returns an unused five-digit loopback port, a different one on each call.
 
     The port is below the ephemeral range, so that no outgoing connection takes it before the
-    server binds it.
+    server binds it. Like `free_port` of the Rust harness, this reserves it against concurrent tests
+    with an abstract Unix socket, which the kernel releases when this process exits.
     """
-    for port in range(12_000 + os.getpid() * 7 % 9_000, 32_000):
-        if port in _allocated_ports:
-            continue
-        _allocated_ports.add(port)
+    for port in range(12_000 + os.getpid() * 7 % 9_000, 30_000):
+        reservation = socket.socket(socket.AF_UNIX)
         with socket.socket() as probe:
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             try:
+                reservation.bind(f"\0corelog-tests-port-{port}")
                 probe.bind(("127.0.0.1", port))
             except OSError:
+                reservation.close()
                 continue
+        _port_reservations.append(reservation)
         return port
     sys.exit("no free port")
 

@@ -521,7 +521,7 @@ fn latest_record_of_each_key_survives_every_crash() {
             seed..seed + 1
         }
         Err(_) if std::env::var_os("CORELOG_LONG").is_some() => 1..10_000,
-        Err(_) if std::env::var_os("CORELOG_QUICK").is_some() => 1..7,
+        Err(_) if std::env::var_os("CORELOG_QUICK").is_some() => 1..12,
         Err(_) => 1..60,
     };
     let (mut acked, mut removed, mut compactions) = (0, 0, 0);

@@ -260,6 +260,8 @@ fn validation_bounds_the_decompression_of_one_request() {
 
     let head = tests::wire::Bytes::default().no_text().i16(1).i32(10_000).i32(1).text("t");
     let body = (0..BATCHES).fold(head.i32(BATCHES), |body, _| body.i32(0).block(&batch));
+    // An unoptimized broker on a busy machine needs over 10 s for this request.
+    wire.stream.set_read_timeout(Some(std::time::Duration::from_secs(120))).unwrap();
     let response = wire.call(PRODUCE, 3, &body).unwrap();
     // After the topic: index, error code, base offset and append time of each partition.
     let partitions = response.remaining()[11..].chunks_exact(22);

@@ -76,7 +76,7 @@ fn a_later_leader_that_has_lost_its_epoch_wins_only_with_newer_records() {
         ([(1, [4, 4, 0], 7), (2, [0, 5, 0], 107), (3, [0, 0, 0], 107)], 2),
         // Broker 2 has also copied records that the source has lost since.
         ([(1, [4, 4, 0], 7), (2, [0, 5, 0], 107), (3, [1, 6, 1], 15)], 3),
-        ([(1, [1, 1, 1], 15), (2, [0, 5, 0], 107), (3, [1, 6, 1], 15)], 1),
+        ([(1, [1, 6, 1], 15), (2, [0, 5, 0], 107), (3, [1, 1, 1], 15)], 3),
         // Broker 2 was emptied after it had led, and broker 3 has diverged.
         ([(1, [4, 4, 0], 70), (2, [0, 5, 0], 7), (3, [2, 2, 2], 900)], 1),
         // Broker 1 has led after broker 2.
