@@ -123,7 +123,8 @@ bugs! {
     MirrorOffsetNotCapped,
     /// A copied group offset replaces one that a local client has committed.
     MirrorOverwritesCommit,
-    /// After a quorum recovery that has lost a mirror, a former leader without its records wins.
+    /// After a quorum recovery from a backup that predates a mirror, the controller elects a former
+    /// leader that copied nothing, so the other replicas truncate their copied records.
     MirrorIdleLeaderElected,
     /// A link continues after a quorum recovery, which may have lost its promotion.
     StandbyLinkNotPaused,

@@ -150,9 +150,9 @@ impl Draft<'_> {
     /// DeleteRecords request.
     ///
     /// One exception applies if the newest epoch has no records: a log that has begun a later epoch
-    /// and has newer records is preferred. The leader of a mirror loses its own epoch when it
-    /// copies batches with the source's lower epochs, and the recovered metadata may not know that
-    /// the partition was a mirror.
+    /// and has newer records is preferred. A mirror's batches keep the source cluster's lower
+    /// epochs, and appending them removes the leader's own epoch from its epoch cache. If the
+    /// backup predates the mirror, a former leader that appended nothing would otherwise win.
     fn elect_most_complete(
         &self,
         id: TopicPartition,

@@ -180,7 +180,8 @@ fn manifests_and_checkpoints_round_trip_only_under_their_own_keys() {
         );
     }
 
-    // Only the first upload needs a new checkpoint.
+    // The digest decides whether a new checkpoint is written. It must change when the first
+    // segment is uploaded, and not for each later segment.
     let mut growing = Checkpoint { log: RemoteLog::default(), ..checkpoint };
     let [empty, first, second] = [0, 10, 20].map(|base| {
         let digest = growing.digest(Namespace::Tiered);

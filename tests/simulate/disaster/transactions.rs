@@ -62,7 +62,8 @@ impl Transactions {
         let tiered = new(TOPICS[0]).config("remote.storage.enable", "true");
         let tiered = tiered.config("local.retention.ms", "500");
         let mut compacted = new(TOPICS[1]).config("cleanup.policy", "compact");
-        // Compaction removes aborted records, so it can hide a wrong abort from the check.
+        // If a broker wrongly aborts a committed transaction, compaction deletes its records before
+        // `check` can notice. Half of the schedules therefore postpone compaction.
         if seed % 4 >= 2 {
             compacted = compacted.config("min.compaction.lag.ms", "86400000");
         }

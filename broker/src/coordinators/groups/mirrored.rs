@@ -99,7 +99,8 @@ pub(super) fn unrenewed_ms(
     let image = shard.view.image();
     let state = state_of(&image, topic, *index);
     let Some((mirror, partition)) = state.filter(|it| !it.0.state.is_promoted()) else {
-        // Copying ended with the promotion, or with a quorum recovery that has lost the mirror.
+        // The link no longer copies this offset: the mirror was promoted, or a quorum recovery
+        // restored metadata from before it was a mirror. Count from the later of the two.
         let ended_ms = state.map(|it| it.0.since_ms).max(recovered_by_ms(&image))?;
         return Some(shard.world.wall_ms().saturating_sub(ended_ms));
     };

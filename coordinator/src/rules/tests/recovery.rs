@@ -33,7 +33,8 @@ fn report(
     report_begun(cluster, id, &Vec::from_iter(ends))
 }
 
-/// Like [`report`], with these epochs: the newest in the log, the highest begun, the last record's.
+/// Like [`report`], but each replica has three epochs. In order, they are the fields
+/// `leader_epoch`, `begun_epoch` and `last_epoch` of its [`LogEnd`].
 fn report_begun(
     cluster: &mut Cluster,
     id: TopicPartition,
@@ -72,14 +73,17 @@ fn the_longest_log_of_the_newest_epoch_leads_once_all_replicas_have_reported() {
 #[test]
 fn a_later_leader_that_has_lost_its_epoch_wins_only_with_newer_records() {
     for (ends, leader) in [
-        // Broker 1 has led a mirror without copying anything.
+        // Broker 1 led a mirror in epoch 4 and copied nothing. Broker 2 led it in epoch 5 and
+        // copied 100 records, whose batches have the source cluster's epoch 0.
         ([(1, [4, 4, 0], 7), (2, [0, 5, 0], 107), (3, [0, 0, 0], 107)], 2),
-        // Broker 2 has also copied records that the source has lost since.
+        // The source cluster then lost those 100 records and wrote others in its epoch 1. The
+        // longest log, on broker 2, is outdated and must lose to a log with the new records.
         ([(1, [4, 4, 0], 7), (2, [0, 5, 0], 107), (3, [1, 6, 1], 15)], 3),
         ([(1, [1, 6, 1], 15), (2, [0, 5, 0], 107), (3, [1, 1, 1], 15)], 3),
-        // Broker 2 was emptied after it had led, and broker 3 has diverged.
+        // Broker 2 led last, but its log was emptied and has not caught up. Broker 3 has
+        // uncommitted records of an older epoch.
         ([(1, [4, 4, 0], 70), (2, [0, 5, 0], 7), (3, [2, 2, 2], 900)], 1),
-        // Broker 1 has led after broker 2.
+        // Broker 1 began epoch 6, after broker 2's epoch 5, so the longer log is not preferred.
         ([(1, [4, 6, 0], 70), (2, [0, 5, 0], 107), (3, [0, 0, 0], 7)], 1),
     ] {
         let (mut cluster, id) = recovered(&[]);

@@ -48,7 +48,8 @@ fn an_empty_replica_does_not_win_the_election_after_a_lost_failback() {
     });
 }
 
-/// Returns a backup that knows the topics, but not that they are mirrors.
+/// Returns a metadata backup without the records of cluster links, as if it had been taken before
+/// the topics became mirrors.
 async fn back_up_without_links(site: &Site) -> metadata::backup::Backup {
     let mut backup = site.back_up().await;
     backup.records.retain(|it| !matches!(it, metadata::Record::Link(_)));
