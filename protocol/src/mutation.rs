@@ -126,6 +126,9 @@ bugs! {
     /// After a quorum recovery from a backup that predates a mirror, the controller elects a former
     /// leader that copied nothing, so the other replicas truncate their copied records.
     MirrorIdleLeaderElected,
+    /// A mirror's follower does not record its leader's epoch. If a quorum recovery loses both the
+    /// mirror and that leader's disk, a former leader with fewer records is elected.
+    MirrorFollowerEpochNotRecorded,
     /// A link continues after a quorum recovery, which may have lost its promotion.
     StandbyLinkNotPaused,
     /// A link creates a mirror again although the object store has its records.

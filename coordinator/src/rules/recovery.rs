@@ -149,10 +149,11 @@ impl Draft<'_> {
     /// committed record that any of the logs has. Among equal logs, one may have missed a
     /// DeleteRecords request.
     ///
-    /// One exception applies if the newest epoch has no records: a log that has begun a later epoch
-    /// and has newer records is preferred. A mirror's batches keep the source cluster's lower
-    /// epochs, and appending them removes the leader's own epoch from its epoch cache. If the
-    /// backup predates the mirror, a former leader that appended nothing would otherwise win.
+    /// One exception applies if the newest epoch has no records: a log with newer records is
+    /// preferred if it was a leader or a mirror's follower in that epoch or a later one. A mirror's
+    /// batches keep the source cluster's lower epochs, and appending them removes the leader's own
+    /// epoch from its epoch cache. If the backup predates the mirror, a former leader that appended
+    /// nothing would otherwise win.
     fn elect_most_complete(
         &self,
         id: TopicPartition,
@@ -179,7 +180,7 @@ impl Draft<'_> {
         let newest = newest.max_by_key(|it| (it.leader_epoch, it.end, it.is_intact, it.start))?;
         let begun = newest.begun_epoch.max(newest.leader_epoch);
         let later = current.iter().rev().filter(|it| {
-            it.begun_epoch > begun
+            it.begun_epoch >= begun
                 && (it.last_epoch, it.end) > (newest.last_epoch, newest.end)
                 && !mutation::on(Bug::MirrorIdleLeaderElected)
         });

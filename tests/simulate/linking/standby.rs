@@ -113,6 +113,42 @@ impl Site {
         back_up(&self.world, &admin, id.into()).await
     }
 
+    /// Returns a metadata backup without the records of cluster links, as if it had been taken
+    /// before the topics became mirrors.
+    pub(super) async fn back_up_without_links(&self) -> Backup {
+        let mut backup = self.back_up().await;
+        backup.records.retain(|it| !matches!(it, metadata::Record::Link(_)));
+        backup
+    }
+
+    async fn leader_of(&self, topic: &str) -> ClusterNode {
+        let leader = eventually(&self.world, "a leader", async || {
+            let described = self.admin.describe_topic(topic).await.ok();
+            described.and_then(|it| it.partitions[0].leader).ok_or("there is none")
+        });
+        ClusterNode::Broker(leader.await.try_into().expect("a simulated broker"))
+    }
+
+    /// Lets another broker lead the first partition of `topic` without appending, and stops it.
+    pub(super) async fn stop_idle_leader(&self, topic: &str) {
+        let first = self.leader_of(topic).await;
+        self.machines.sim.kill(first.machine());
+        self.world.sleep(10 * SECOND).await;
+        let idle = self.leader_of(topic).await;
+        self.machines.start(first);
+        self.world.sleep(8 * SECOND).await;
+        self.until_whole().await;
+        self.machines.sim.kill(idle.machine());
+        self.world.sleep(10 * SECOND).await;
+    }
+
+    /// Stops the cluster, and replaces the disk of the broker that led `topic`'s first partition.
+    pub(super) async fn lose_disk_of_leader(&self, topic: &str) {
+        let leader = self.leader_of(topic).await;
+        self.kill_all();
+        self.machines.sim.replace_disk(leader.machine(), self.world.random());
+    }
+
     /// Loses the disk of the coordinator `id`, or all disks, and recovers from `backup`.
     pub(super) async fn recover(&self, id: u8, backup: Backup, loses_all: bool) {
         let Self { machines, nodes, world, .. } = self;
@@ -188,6 +224,10 @@ impl Schedule {
         }
         self.trim_source().await;
         self.expected.insert("tiered".to_owned(), vec![State::new()]);
+        self.create_link(false).await;
+    }
+
+    async fn create_link(&mut self, adopt: bool) {
         let tiered = [("remote.storage.enable", "true"), ("local.retention.ms", "500")];
         let configs = tiered.into_iter().chain(self.is_archive.then_some(("retention.ms", "-1")));
         let bootstrap = self.source.bootstrap.clone();
@@ -195,6 +235,7 @@ impl Schedule {
             source: Some(SourceAccess { bootstrap, ..Default::default() }),
             topics: Some(".*".into()),
             configs: configs.map(|(key, value)| (key.into(), Some(value.into()))).collect(),
+            adopt,
             ..Default::default()
         };
         self.standby.alter(LinkAction::Create(Box::new(settings))).await;
@@ -233,7 +274,7 @@ impl Schedule {
     }
 
     async fn step(&mut self) {
-        let step = self.draw(12);
+        let step = self.draw(13);
         tracing::info!(step, "the next step");
         match step {
             0 => self.back_up().await,
@@ -274,6 +315,7 @@ impl Schedule {
                 self.expected.values_mut().flatten().for_each(State::clear);
                 self.write(false, None).await;
             }
+            9 => self.lose_link().await,
             _ => {
                 self.recover().await;
                 self.standby.set_paused(false).await;
@@ -309,6 +351,26 @@ impl Schedule {
             self.check(&self.standby).await;
             self.standby.machines.start(*other);
         }
+    }
+
+    /// Recovers from a backup in which the mirrors are ordinary topics, after a former leader has
+    /// missed some records. The last leader's disk may be lost too. Then adopts the topics again.
+    async fn lose_link(&mut self) {
+        self.until_copied().await;
+        self.standby.until_whole().await;
+        let backup = self.standby.back_up_without_links().await;
+        self.standby.stop_idle_leader(HISTORY).await;
+        self.write(false, None).await;
+        self.until_copied().await;
+        self.until_uploaded().await;
+        if self.draw(2) == 0 {
+            self.standby.lose_disk_of_leader(HISTORY).await;
+        }
+        self.standby.recover(2, backup, false).await;
+        self.check(&self.standby).await;
+        // The earlier backups have the previous link.
+        self.backups.clear();
+        self.create_link(true).await;
     }
 
     fn tiered(&self) -> impl Iterator<Item = (&String, &Vec<State>)> {

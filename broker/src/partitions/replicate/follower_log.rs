@@ -6,12 +6,14 @@ use std::rc::{Rc, Weak};
 
 use bytes::Bytes;
 use protocol::batch::BatchHeader;
+use protocol::mutation::{self, Bug};
 use protocol::native::replica::{ReplicaFetchEntry, ReplicaFetchOutcome};
-use protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset, TopicPartition};
+use protocol::{BrokerId, CheckedBatch, ErrorCode, LeaderEpoch, Offset, TopicPartition};
 use runtime::sync::Notify;
 use runtime::{Nanos, TaskClass};
 use storage::{
-    AppendContext, AppendError, AppendOrigin, CompactionBounds, Log, LogObserver, StoreError,
+    AppendContext, AppendError, AppendInfo, AppendOrigin, CompactionBounds, Log, LogObserver,
+    StoreError,
 };
 
 use super::compaction::FollowerCopy;
@@ -80,11 +82,6 @@ impl LogObserver for Watcher {
         // The same report carries both offsets.
         self.became_durable();
     }
-}
-
-fn replica_context(shard: &Shard, epoch: LeaderEpoch) -> AppendContext {
-    let now_ms = shard.world.wall_ms();
-    AppendContext { epoch, now_ms, origin: AppendOrigin::Replica, max_timestamp: None }
 }
 
 impl FollowerLog {
@@ -302,7 +299,7 @@ impl FollowerLog {
         epoch: LeaderEpoch,
         (batches, response): (&[u8], &Bytes),
     ) -> Result<(), AppendError> {
-        let context = replica_context(shard, epoch);
+        let now_ms = shard.world.wall_ms();
         let memory = is_bulk(batches, response).then_some(response);
         let mut rest = batches;
         while !rest.is_empty() {
@@ -315,11 +312,34 @@ impl FollowerLog {
             if self.has_ended.get() || self.phase.get() != Phase::Streaming {
                 return Err(AppendError::Busy);
             }
-            self.log.append_received(&batch, context, memory)?;
+            self.append_batch(shard, (epoch, now_ms), &batch, memory)?;
             rest = remaining;
             shard.world.yield_if_needed().await;
         }
         Ok(())
+    }
+
+    /// Appends a batch that the leader of `epoch` has sent.
+    ///
+    /// A mirror's batches have the source cluster's epochs, so the log records `epoch` separately.
+    /// The election after a quorum recovery needs it to see that these records are more recent than
+    /// those of an earlier leader.
+    fn append_batch(
+        &self,
+        shard: &Shard,
+        (epoch, now_ms): (LeaderEpoch, i64),
+        batch: &CheckedBatch<'_>,
+        memory: Option<&Bytes>,
+    ) -> Result<AppendInfo, AppendError> {
+        if self.log.leader_epoch() < Some(epoch)
+            && shard.view.image().links().partition(self.id).is_some()
+            && !mutation::on(Bug::MirrorFollowerEpochNotRecorded)
+        {
+            self.log.raise_epoch(epoch);
+        }
+        let origin = AppendOrigin::Replica;
+        let context = AppendContext { epoch, now_ms, origin, max_timestamp: None };
+        self.log.append_received(batch, context, memory)
     }
 
     /// Adopts the leader's high watermark and log start offset.
@@ -450,7 +470,8 @@ impl FollowerLog {
             this.log.start_copy(base, &this.log.producers_before(base)).await?;
             let bounds = this.bounds_after(&outcome).ok_or("the emptied log is not empty")?;
             this.log.set_compaction_bounds(bounds)?;
-            let appended = this.log.append_received(&batch, replica_context(shard, epoch), None)?;
+            let now_ms = shard.world.wall_ms();
+            let appended = this.append_batch(shard, (epoch, now_ms), &batch, None)?;
             shard.store.durable(appended.ticket).await?;
             // The leader takes the next reported log start offset as durable.
             shard.store.durable(this.log.trim(start)?).await?;

@@ -76,7 +76,9 @@ fn a_later_leader_that_has_lost_its_epoch_wins_only_with_newer_records() {
         // Broker 1 led a mirror in epoch 4 and copied nothing. Broker 2 led it in epoch 5 and
         // copied 100 records, whose batches have the source cluster's epoch 0.
         ([(1, [4, 4, 0], 7), (2, [0, 5, 0], 107), (3, [0, 0, 0], 107)], 2),
-        // The source cluster then lost those 100 records and wrote others in its epoch 1. The
+        // Broker 1 lost the records that broker 3 had replicated from it in epoch 4.
+        ([(1, [4, 4, 0], 7), (2, [0, 0, 0], 7), (3, [0, 4, 0], 107)], 3),
+        // The source cluster lost those 100 records and wrote others in its epoch 1. The
         // longest log, on broker 2, is outdated and must lose to a log with the new records.
         ([(1, [4, 4, 0], 7), (2, [0, 5, 0], 107), (3, [1, 6, 1], 15)], 3),
         ([(1, [1, 6, 1], 15), (2, [0, 5, 0], 107), (3, [1, 1, 1], 15)], 3),

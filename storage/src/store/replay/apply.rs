@@ -86,7 +86,9 @@ impl Replay {
             }),
             Entry::EpochStart { log, epoch, start } => self.update_state(log, at, |state| {
                 state.epoch = state.epoch.max(epoch);
-                state.epochs.assign(epoch, start);
+                if start >= 0 {
+                    state.epochs.assign(epoch, start);
+                }
             }),
             Entry::Truncate { log, to, emptied, kept } => {
                 self.truncate(log, at, (to, emptied), kept);

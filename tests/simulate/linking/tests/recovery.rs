@@ -8,7 +8,7 @@ fn a_quorum_recovery_keeps_a_resync_that_a_replica_and_a_group_have_missed() {
         play(&[], async move |old, new| {
             new.commit("g", 0).await;
             let backup = match loses_adoption {
-                true => back_up_without_links(new).await,
+                true => new.back_up_without_links().await,
                 false => new.back_up().await,
             };
             diverge_in_same_epoch(old, new).await;
@@ -48,32 +48,22 @@ fn an_empty_replica_does_not_win_the_election_after_a_lost_failback() {
     });
 }
 
-/// Returns a metadata backup without the records of cluster links, as if it had been taken before
-/// the topics became mirrors.
-async fn back_up_without_links(site: &Site) -> metadata::backup::Backup {
-    let mut backup = site.back_up().await;
-    backup.records.retain(|it| !matches!(it, metadata::Record::Link(_)));
-    backup
-}
-
 #[test]
 fn a_former_leader_that_copied_nothing_does_not_win_the_election_after_a_lost_adoption() {
-    play(&[], async |old, new| {
-        let backup = back_up_without_links(new).await;
-        let leader = async || [ClusterNode::Broker(new.leader().await.try_into().unwrap())];
-        let first = leader().await;
-        new.kill(&first);
-        new.world.sleep(10 * SECOND).await;
-        let idle = leader().await;
-        new.restart(&first).await;
-        new.kill(&idle);
-        new.world.sleep(10 * SECOND).await;
-        old.write(10..30).await;
-        new.world.sleep(10 * SECOND).await;
-        assert_eq!(new.read("t").await, Vec::from_iter(0..30));
-        new.recover(2, backup, false).await;
-        assert_eq!(new.read("t").await, Vec::from_iter(0..30));
-    });
+    for loses_last_leader in [false, true] {
+        play(&[], async move |old, new| {
+            let backup = new.back_up_without_links().await;
+            new.stop_idle_leader("t").await;
+            old.write(10..30).await;
+            new.world.sleep(10 * SECOND).await;
+            assert_eq!(new.read("t").await, Vec::from_iter(0..30));
+            if loses_last_leader {
+                new.lose_disk_of_leader("t").await;
+            }
+            new.recover(2, backup, false).await;
+            assert_eq!(new.read("t").await, Vec::from_iter(0..30));
+        });
+    }
 }
 
 #[test]
@@ -81,7 +71,7 @@ fn copied_offsets_expire_a_whole_retention_time_after_a_recovery_that_lost_their
     play(&[], async |old, new| {
         old.commit("group", 3).await;
         old.world.sleep(15 * SECOND).await;
-        let backup = back_up_without_links(new).await;
+        let backup = new.back_up_without_links().await;
         old.kill(&old.nodes);
         old.world.sleep(320 * SECOND).await;
         new.recover(2, backup, false).await;
