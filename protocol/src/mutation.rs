@@ -129,6 +129,9 @@ bugs! {
     /// A mirror's follower does not record its leader's epoch. If a quorum recovery loses both the
     /// mirror and that leader's disk, a former leader with fewer records is elected.
     MirrorFollowerEpochNotRecorded,
+    /// After a quorum recovery, a log whose records were all deleted loses the election to an
+    /// outdated replica that still has some.
+    EmptiedLogLosesElection,
     /// A link continues after a quorum recovery, which may have lost its promotion.
     StandbyLinkNotPaused,
     /// A link creates a mirror again although the object store has its records.

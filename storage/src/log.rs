@@ -218,7 +218,7 @@ impl Log {
         self.0.state.borrow().quarantined.clone()
     }
 
-    /// Whether the log is unusable because of corruption (recovery rules R12 and R17 in
+    /// Whether the log is unusable because of corruption (recovery rule R12 in
     /// `docs/internals/format.md`).
     pub fn is_offline(&self) -> bool {
         self.0.offline.get()

@@ -35,7 +35,12 @@ pub(crate) struct ShardInventory {
 struct LogInfo {
     owner: ShardId,
     directory: usize,
+    /// The epoch of the last record, or else `own_epoch`.
     epoch: Option<LeaderEpoch>,
+    /// The log's leader epoch; `None` if the log has never had a record.
+    own_epoch: Option<LeaderEpoch>,
+    /// The log has had records, and all were deleted.
+    is_emptied: bool,
     partition: TopicPartition,
     end: Offset,
     /// The log has lost no records.
@@ -72,8 +77,14 @@ fn by_partition(held: &[ShardInventory]) -> BTreeMap<TopicPartition, Vec<LogInfo
     held.iter()
         .flat_map(|it| &it.logs)
         .for_each(|it| all.entry(it.partition).or_default().push(*it));
-    all.values_mut()
-        .for_each(|logs| logs.sort_by_key(|it| Reverse((it.epoch, it.end, it.is_intact))));
+    for logs in all.values_mut() {
+        // A log whose records were all deleted has only its own epoch. That of a mirror is not
+        // comparable with the epochs of its batches.
+        let has_emptied = logs.iter().any(|it| it.is_emptied);
+        logs.sort_by_key(|it| {
+            Reverse((if has_emptied { it.own_epoch } else { it.epoch }, it.end, it.is_intact))
+        });
+    }
     all
 }
 
@@ -283,17 +294,20 @@ impl Shard {
     /// Lists every log that this shard's store holds.
     fn inventory(&self) -> ShardInventory {
         let directory = self.config.directory_of(self.id);
-        let logs = self.store.logs().into_iter().map(|log| LogInfo {
-            owner: self.id,
-            directory,
-            epoch: log
-                .last_epoch()
-                .or(log.leader_epoch().filter(|_| log.log_end_offset() > Offset::ZERO)),
-            partition: log.partition(),
-            end: log.log_end_offset(),
-            is_intact: !self.loss.doubtful.contains(&log.partition())
-                && log.lost_ranges().is_empty()
-                && !log.is_offline(),
+        let logs = self.store.logs().into_iter().map(|log| {
+            let own_epoch = log.leader_epoch().filter(|_| log.log_end_offset() > Offset::ZERO);
+            LogInfo {
+                owner: self.id,
+                directory,
+                epoch: log.last_epoch().or(own_epoch),
+                own_epoch,
+                is_emptied: own_epoch.is_some() && log.last_epoch().is_none(),
+                partition: log.partition(),
+                end: log.log_end_offset(),
+                is_intact: !self.loss.doubtful.contains(&log.partition())
+                    && log.lost_ranges().is_empty()
+                    && !log.is_offline(),
+            }
         });
         ShardInventory {
             directory,

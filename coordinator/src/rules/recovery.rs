@@ -1,7 +1,7 @@
 //! Elects the first leaders after a quorum recovery from the replicas' logs, like the unclean
 //! recovery of KIP-966. The recovered ISRs may be outdated, so they are not used.
 
-use std::cmp::Reverse;
+use std::cmp::{Ordering, Reverse};
 use std::collections::BTreeMap;
 
 use metadata::control::LogEnd;
@@ -24,6 +24,17 @@ pub(super) fn epoch_after(used: LeaderEpoch, now_ms: i64) -> Option<LeaderEpoch>
     let clock = clock_epoch(now_ms);
     let margin = LEADER_EPOCH_STEP + 1 + clock.get() % (LEADER_EPOCH_STEP / 2);
     Some(LeaderEpoch::new(used.get().checked_add(margin)?)?.max(clock))
+}
+
+/// Orders two logs by their last records. The epoch of the last record is unknown once all records
+/// are deleted. Then the end offsets decide, and at the same end, the log that has deleted more.
+fn compare_records(a: &LogEnd, b: &LogEnd) -> Ordering {
+    let is_emptied = |it: &LogEnd| it.end > 0 && it.start >= it.end;
+    if (is_emptied(a) || is_emptied(b)) && !mutation::on(Bug::EmptiedLogLosesElection) {
+        (a.end, a.start).cmp(&(b.end, b.start))
+    } else {
+        (a.last_epoch, a.end).cmp(&(b.last_epoch, b.end))
+    }
 }
 
 impl Draft<'_> {
@@ -181,10 +192,12 @@ impl Draft<'_> {
         let begun = newest.begun_epoch.max(newest.leader_epoch);
         let later = current.iter().rev().filter(|it| {
             it.begun_epoch >= begun
-                && (it.last_epoch, it.end) > (newest.last_epoch, newest.end)
+                && compare_records(it, newest).is_gt()
                 && !mutation::on(Bug::MirrorIdleLeaderElected)
         });
-        let best = later.max_by_key(|it| (it.last_epoch, it.end, it.is_intact, it.start));
+        let best = later.max_by(|a, b| {
+            compare_records(a, b).then((a.is_intact, a.start).cmp(&(b.is_intact, b.start)))
+        });
         let best = best.unwrap_or(newest);
         if !self.is_active(best.broker) {
             return None;

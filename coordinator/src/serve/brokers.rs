@@ -131,7 +131,10 @@ impl Connection {
                 if state.image.version() < version {
                     // Either a new controller has not applied everything yet, or the broker's
                     // metadata has diverged.
-                    let message = format!("the metadata ends at {}", state.image.version());
+                    let message = format!(
+                        "the metadata ends at {}, before this broker's; if the coordinators were restored from snapshots, stop them and run 'corelog cluster recover'",
+                        state.image.version()
+                    );
                     return Err(RequestError::Rejected(ErrorCode::OffsetOutOfRange, message));
                 }
                 state.since(version, bytes_max)

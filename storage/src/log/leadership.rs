@@ -116,22 +116,6 @@ impl Log {
         }
     }
 
-    /// Checks that the log's epoch is not above `newest`, the cluster's latest epoch, and returns
-    /// whether the log is usable. A log that is ahead belongs to another cluster, or the cluster
-    /// lost its metadata; such a log is taken offline (recovery rule R17 in
-    /// `docs/internals/format.md`).
-    pub fn check_epoch(&self, newest: LeaderEpoch) -> bool {
-        let fits = self.0.state.borrow().epoch <= newest.get();
-        if !fits {
-            if let Some(store) = self.0.store.upgrade() {
-                store.count_rule(crate::RecoveryRule::R17);
-            }
-            tracing::error!(partition = %self.0.partition, "the log's leader epoch is ahead of the cluster's; taking the log offline");
-            self.set_offline();
-        }
-        fits
-    }
-
     /// The upper bound for compaction: records below this offset cannot be truncated, and their
     /// transactions have ended.
     pub(crate) fn decided_offset(&self) -> i64 {

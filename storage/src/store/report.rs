@@ -24,13 +24,12 @@ pub enum RecoveryRule {
     R14,
     R15,
     R16,
-    R17,
     R24,
 }
 
 impl RecoveryRule {
     /// All recovery rules, in order.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 17] = [
         Self::R1,
         Self::R2,
         Self::R3,
@@ -47,7 +46,6 @@ impl RecoveryRule {
         Self::R14,
         Self::R15,
         Self::R16,
-        Self::R17,
         Self::R24,
     ];
 }

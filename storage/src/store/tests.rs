@@ -352,20 +352,6 @@ fn r15_stray_log_keeps_its_unflushed_data() {
 }
 
 #[test]
-fn r17_epoch_ahead_of_cluster_takes_log_offline() {
-    let sim = Sim::new(1);
-    sim.run(async |world| {
-        let (store, _) = open(&world).await;
-        let log = create(&store, 0).await;
-        log.start_epoch(LeaderEpoch::new(5).unwrap()).unwrap();
-        assert!(log.check_epoch(LeaderEpoch::new(5).unwrap()));
-        assert!(!log.check_epoch(LeaderEpoch::new(4).unwrap()));
-        assert!(log.is_offline());
-    })
-    .unwrap();
-}
-
-#[test]
 fn failed_sync_or_write_fences_store_permanently() {
     for op in [DiskOp::Sync, DiskOp::Write] {
         let sim = Sim::new(1);

@@ -37,7 +37,7 @@ struct Campaign {
 }
 
 impl Campaign {
-    /// Prints how often each rule was applied, and asserts that each of R1 to R17 was.
+    /// Prints how often each rule was applied, and asserts that each of R1 to R16 was.
     fn report_and_check(&self) {
         println!("{} images, {} of them damaged on purpose", self.images, self.planted);
         println!("{} acknowledged batches, none lost by a crash", self.acked);

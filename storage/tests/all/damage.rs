@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 use protocol::batch::RawBatch;
 use protocol::crc::crc32c;
-use protocol::epoch::LeaderEpoch;
 use protocol::ids::TopicPartition;
 use runtime::sim::{DiskFaults, NodeId, Sim, SimDisk};
 use storage::{DataDir, Log, ReadError, ReadLimit, RecoveryRule, Store, StoreConfig};
@@ -29,13 +28,12 @@ pub enum Damage {
     CheckpointEpochs,
     CheckpointWatermark,
     CheckpointStart,
-    CheckpointEpochAhead,
     SegmentTruncated,
     UnknownFile,
     UnknownPartition,
 }
 
-const ALL: [Damage; 16] = [
+const ALL: [Damage; 15] = [
     Damage::RingFlip,
     Damage::RingSwap,
     Damage::RingUnreadable,
@@ -48,7 +46,6 @@ const ALL: [Damage; 16] = [
     Damage::CheckpointEpochs,
     Damage::CheckpointWatermark,
     Damage::CheckpointStart,
-    Damage::CheckpointEpochAhead,
     Damage::SegmentTruncated,
     Damage::UnknownFile,
     Damage::UnknownPartition,
@@ -72,7 +69,6 @@ impl Damage {
             | Self::RingUnreadable
             | Self::RingZeros
             | Self::CheckpointStart
-            | Self::CheckpointEpochAhead
             | Self::SegmentTruncated => false,
         }
     }
@@ -120,8 +116,7 @@ pub fn recover(
                 assert!(excused, "{damage:?}: {partition} is gone");
                 continue;
             };
-            let fits = damage != Damage::CheckpointEpochAhead || log.check_epoch(LeaderEpoch::ZERO);
-            assert_eq!(log.is_offline(), !fits || log.log_end_offset() < log.log_start_offset());
+            assert_eq!(log.is_offline(), log.log_end_offset() < log.log_start_offset());
             // If groups were lost, a deletion and recreation of the log may have gone unnoticed.
             let strict = report.lost_groups.is_none();
             read(&log, known, damage, strict).await;
@@ -290,9 +285,6 @@ fn plant(damage: Damage, disk: &SimDisk, random: &mut Random) -> Option<()> {
         Damage::CheckpointStart => patch_checkpoints(disk, |record| {
             let beyond = end_of(record) + 1_000_000;
             record[40..48].copy_from_slice(&beyond.to_le_bytes());
-        }),
-        Damage::CheckpointEpochAhead => patch_checkpoints(disk, |record| {
-            record[64..68].copy_from_slice(&5u32.to_le_bytes());
         }),
         Damage::SegmentTruncated => {
             let segments = files(disk, "log");

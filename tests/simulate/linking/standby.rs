@@ -121,7 +121,7 @@ impl Site {
         backup
     }
 
-    async fn leader_of(&self, topic: &str) -> ClusterNode {
+    pub(super) async fn leader_of(&self, topic: &str) -> ClusterNode {
         let leader = eventually(&self.world, "a leader", async || {
             let described = self.admin.describe_topic(topic).await.ok();
             described.and_then(|it| it.partitions[0].leader).ok_or("there is none")
@@ -290,12 +290,22 @@ impl Schedule {
                 added.await.expect("the cluster is healthy");
             }
             3 | 4 => {
+                let has_outdated_replica = self.draw(2) == 0;
+                if has_outdated_replica {
+                    let away = self.source.nodes[2 + self.draw(2) as usize];
+                    self.source.machines.sim.end_process(away.machine());
+                    self.world.sleep(8 * SECOND).await;
+                    self.write(false, None).await;
+                }
                 self.until_copied().await;
                 for topic in self.tiered().filter(|_| !self.is_archive) {
                     self.standby.set_config(topic.0, "retention.ms", "-1").await;
                 }
                 self.until_uploaded().await;
                 self.trim_source().await;
+                if has_outdated_replica {
+                    self.source.recover(1, self.source.back_up().await, false).await;
+                }
             }
             5 if self.draw(2) == 0 => self.make_stale().await,
             5 => self.lose_resync().await,

@@ -142,5 +142,6 @@ fn newest_epoch(image: &Image, log: &Log) -> Option<LeaderEpoch> {
                 && it.truncation.is_none_or(|it| it.epoch < epoch)
         })
     };
-    log.leader_epoch().filter(|it| is_own(*it) && log.epoch_end(*it).is_some()).or(log.last_epoch())
+    let cached = log.latest_epochs(1).first().and_then(|it| LeaderEpoch::new(it.0));
+    cached.filter(|it| is_own(*it)).or(log.last_epoch())
 }

@@ -331,15 +331,16 @@ impl FollowerLog {
         batch: &CheckedBatch<'_>,
         memory: Option<&Bytes>,
     ) -> Result<AppendInfo, AppendError> {
+        let origin = AppendOrigin::Replica;
+        let context = AppendContext { epoch, now_ms, origin, max_timestamp: None };
+        let appended = self.log.append_received(batch, context, memory)?;
         if self.log.leader_epoch() < Some(epoch)
             && shard.view.image().links().partition(self.id).is_some()
             && !mutation::on(Bug::MirrorFollowerEpochNotRecorded)
         {
             self.log.raise_epoch(epoch);
         }
-        let origin = AppendOrigin::Replica;
-        let context = AppendContext { epoch, now_ms, origin, max_timestamp: None };
-        self.log.append_received(batch, context, memory)
+        Ok(appended)
     }
 
     /// Adopts the leader's high watermark and log start offset.

@@ -94,6 +94,28 @@ fn a_later_leader_that_has_lost_its_epoch_wins_only_with_newer_records() {
 }
 
 #[test]
+fn a_log_whose_records_were_all_deleted_wins_by_its_end_offset() {
+    // The logs of brokers 1 and 2 are outdated. Broker 3 knows its epoch unless it is a mirror.
+    for epoch in [0, 4] {
+        let (mut cluster, id) = recovered(&[]);
+        let log = |number, [leader_epoch, last_epoch]: [i32; 2], start, end| LogEnd {
+            partition: id,
+            broker: broker(number),
+            broker_epoch: cluster.image.broker(broker(number)).unwrap().epoch,
+            leader_epoch: LeaderEpoch::new(leader_epoch).unwrap(),
+            begun_epoch: LeaderEpoch::new(4).unwrap(),
+            last_epoch: LeaderEpoch::new(last_epoch).unwrap(),
+            start,
+            end,
+            is_intact: true,
+        };
+        let logs = vec![log(1, [4, 4], 0, 50), log(2, [4, 4], 0, 99), log(3, [epoch, 0], 100, 100)];
+        cluster.run(Command::ReportLogEnds { broker: broker(1), logs });
+        assert_eq!(cluster.image.partition(id.topic, id.index).unwrap().leader, Some(broker(3)));
+    }
+}
+
+#[test]
 fn a_lost_broker_is_not_awaited_and_the_epoch_exceeds_that_of_every_log() {
     let (mut cluster, id) = recovered(&[broker(1)]);
     let elected = report(&mut cluster, id, &[(2, 6_000_000, 5), (3, 6_000_000, 5)]);

@@ -67,6 +67,60 @@ fn a_former_leader_that_copied_nothing_does_not_win_the_election_after_a_lost_ad
 }
 
 #[test]
+fn a_mirror_whose_records_were_all_deleted_wins_the_election_against_an_outdated_replica() {
+    for loses_adoption in [false, true] {
+        play(&[], async move |old, new| {
+            // Batches of epoch 0 would hide the difference from a log without batches.
+            old.restart(&old.nodes[1..]).await;
+            old.write(10..15).await;
+            new.check_equal(old).await;
+            let backup = match loses_adoption {
+                true => new.back_up_without_links().await,
+                false => new.back_up().await,
+            };
+            new.stop_idle_leader("t").await;
+            old.write(15..30).await;
+            new.world.sleep(10 * SECOND).await;
+            old.admin.delete_records("t", 0, None).await.unwrap();
+            new.world.sleep(35 * SECOND).await;
+            assert_eq!(new.offsets().await, 30..30);
+            new.recover(2, backup, false).await;
+            assert_eq!(new.offsets().await, 30..30);
+        });
+    }
+}
+
+#[test]
+fn an_emptied_follower_of_a_promoted_mirror_wins_the_election_against_an_outdated_one() {
+    play(&[], async |_, new| {
+        new.promote(true).await;
+        new.set("min.insync.replicas", "1").await;
+        new.write(10..15).await;
+        let (backup, leader) = (new.back_up().await, new.leader_of("t").await);
+        let followers = Vec::from_iter(new.nodes[1..].iter().copied().filter(|it| *it != leader));
+        new.kill(&followers);
+        new.world.sleep(10 * SECOND).await;
+        new.write(15..30).await;
+        new.restart(&[leader]).await;
+        new.restart(&followers[..1]).await;
+        new.admin.delete_records("t", 0, None).await.unwrap();
+        new.lose_disk_of_leader("t").await;
+        new.recover(2, backup, false).await;
+        assert_eq!(new.offsets().await, 30..30);
+    });
+}
+
+impl Site {
+    async fn offsets(&self) -> Range<i64> {
+        let offset = async |query| {
+            let list = async || self.admin.list_offset("t", 0, query).await;
+            eventually(&self.world, "an offset", list).await.offset.unwrap()
+        };
+        offset(OffsetQuery::Earliest).await..offset(OffsetQuery::Latest).await
+    }
+}
+
+#[test]
 fn copied_offsets_expire_a_whole_retention_time_after_a_recovery_that_lost_their_mirror() {
     play(&[], async |old, new| {
         old.commit("group", 3).await;
