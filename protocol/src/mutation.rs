@@ -126,12 +126,12 @@ bugs! {
     /// After a quorum recovery from a backup that predates a mirror, the controller elects a former
     /// leader that copied nothing, so the other replicas truncate their copied records.
     MirrorIdleLeaderElected,
-    /// A mirror's follower does not record its leader's epoch. If a quorum recovery loses both the
-    /// mirror and that leader's disk, a former leader with fewer records is elected.
-    MirrorFollowerEpochNotRecorded,
     /// After a quorum recovery, a log whose records were all deleted loses the election to an
     /// outdated replica that still has some.
     EmptiedLogLosesElection,
+    /// A follower does not record a leader epoch that has no records. If a quorum recovery loses
+    /// that leader's disk, a former leader that lacks committed records is elected.
+    FollowerEpochNotStarted,
     /// A link continues after a quorum recovery, which may have lost its promotion.
     StandbyLinkNotPaused,
     /// A link creates a mirror again although the object store has its records.

@@ -337,9 +337,6 @@ impl Replica {
 
     fn change(&mut self, group: &Group, entry: &Entry<'_>, report: &mut Report) {
         match *entry {
-            Entry::EpochStart { epoch, start: -1, .. } => {
-                self.recorded.leader_epoch = self.recorded.leader_epoch.max(epoch);
-            }
             Entry::EpochStart { epoch, start, .. } => {
                 let (last, last_start) = self.recorded.epochs.last().copied().unwrap_or((-1, 0));
                 if epoch < last || start < last_start {

@@ -42,6 +42,9 @@ impl Draft<'_> {
     ) {
         let is_truncated = state.truncation.is_some_and(|it| it.epoch == epoch)
             && self.mirror_partition(id).truncation != state.truncation;
+        if is_truncated {
+            self.forget_deletions(id);
+        }
         if self.image.links().partition(id) != Some(&state) {
             self.add_link_record(LinkRecord::Partition(id, Box::new(state)));
         }
@@ -127,6 +130,7 @@ impl Draft<'_> {
         let mut state = known.clone().unwrap_or_default();
         if kept.truncation.map(|it| it.epoch) > state.truncation.map(|it| it.epoch) {
             state.truncation = kept.truncation;
+            self.forget_deletions(id);
         }
         let newest = state.rewinds.last().map(|it| it.epoch);
         kept.rewinds

@@ -139,6 +139,15 @@ impl Draft<'_> {
         }
     }
 
+    /// Resets the offsets that [`Self::keep_deletions`] has stored. A resync may copy the deleted
+    /// records again, with the same epochs, and those copies must stay.
+    pub(super) fn forget_deletions(&mut self, partition: TopicPartition) {
+        let stored = self.image.log_boundaries(partition, BoundaryKind::Deleted);
+        for boundary in Vec::from_iter(stored.filter(|it| it.offset > 0).copied()) {
+            self.add_record(Record::LogBoundary(LogBoundary { offset: 0, ..boundary }));
+        }
+    }
+
     /// Makes the markers that were deferred since the recovery cover every epoch below `elected`.
     /// The logs may have higher epochs than the one in which the partition has waited.
     fn extend_markers(&mut self, id: TopicPartition, elected: LeaderEpoch) {
@@ -160,11 +169,11 @@ impl Draft<'_> {
     /// committed record that any of the logs has. Among equal logs, one may have missed a
     /// DeleteRecords request.
     ///
-    /// One exception applies if the newest epoch has no records: a log with newer records is
-    /// preferred if it was a leader or a mirror's follower in that epoch or a later one. A mirror's
-    /// batches keep the source cluster's lower epochs, and appending them removes the leader's own
-    /// epoch from its epoch cache. If the backup predates the mirror, a former leader that appended
-    /// nothing would otherwise win.
+    /// Mirrors need one exception. Their batches keep the source cluster's lower epochs, and
+    /// appending them removes the leader's own epoch from a log's epoch cache, so a replica that
+    /// appended nothing would win. A log with newer records is therefore preferred if it has started
+    /// that replica's epoch or a later one. This applies to every topic, because the backup may
+    /// predate an adoption or a promotion.
     fn elect_most_complete(
         &self,
         id: TopicPartition,

@@ -236,8 +236,7 @@ pub struct LogEnd {
     pub broker_epoch: i64,
     /// The newest leader epoch whose start is still in the log, even if it has no records.
     pub leader_epoch: LeaderEpoch,
-    /// The highest epoch that the log has ever begun, or in which it has replicated a mirror's
-    /// batches; 0 below the format level of cluster links.
+    /// The highest epoch that the log has ever begun; 0 below the format level of cluster links.
     /// It also shows whether the log has applied a [`crate::links::Truncation`].
     pub begun_epoch: LeaderEpoch,
     /// The leader epoch of the last record; 0 if there is none, or if `begun_epoch` is 0.

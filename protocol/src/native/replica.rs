@@ -86,6 +86,9 @@ pub struct ReplicaFetchOutcome {
     pub from: Offset,
     /// The offset at which the next batches will start. Skipped offsets may precede it.
     pub next: Offset,
+    /// Whether `next` is at or after the start of the leader's epoch. Always false from a release
+    /// before 1.0.
+    pub reaches_epoch: bool,
     /// The size of this partition's batches in the payload, in bytes.
     pub batch_bytes: u32,
 }
@@ -286,7 +289,7 @@ impl ReplicaFetchResponse<'_> {
                     &uuid(topic),
                     index.get(),
                     it.error.code(),
-                    0,
+                    it.reaches_epoch.into(),
                     epoch_number(it.leader_epoch),
                     parting.0,
                     parting.1,
@@ -351,6 +354,7 @@ impl<'a> ReplicaFetchResponseView<'a> {
                 superseding: offset_at(superseding, at),
                 from: offset(it.from()),
                 next: offset(it.next()),
+                reaches_epoch: it.reserved() & 1 != 0,
                 batch_bytes: it.batch_bytes(),
             };
             (outcome, take_payload(&mut rest, it.batch_bytes()))

@@ -48,7 +48,6 @@ pub(crate) enum Entry<'a> {
         log: u32,
         stray: bool,
     },
-    /// A `start` of -1 raises the log's epoch and leaves the epoch cache unchanged.
     EpochStart {
         log: u32,
         epoch: i32,

@@ -78,8 +78,8 @@ impl Log {
         Some((LeaderEpoch::new(floor)?, offset(end)))
     }
 
-    /// Starts a leader epoch at the log end offset (KIP-101). Does nothing unless `epoch` is newer
-    /// than the current one, or is the current one and the epoch cache was emptied.
+    /// Starts a leader epoch at the log end offset (KIP-101). Does nothing if `epoch` is older
+    /// than [`Self::leader_epoch`] or is in the epoch cache.
     ///
     /// # Errors
     /// Fails if the store is fenced or the log was deleted.
@@ -91,8 +91,7 @@ impl Log {
         self.set_compaction_bounds(bounds)?;
         let start = {
             let mut state = self.0.state.borrow_mut();
-            let has_started = epoch.get() == state.epoch && state.epochs.latest().is_some();
-            if epoch.get() < state.epoch || has_started {
+            if epoch.get() < state.epoch || state.epochs.latest() >= Some(epoch.get()) {
                 return Ok(self.last_ticket());
             }
             state.epoch = epoch.get();
@@ -102,18 +101,6 @@ impl Log {
         };
         let entry = Entry::EpochStart { log: self.0.id, epoch: epoch.get(), start };
         Ok(store.queue_entry(self, &entry))
-    }
-
-    /// Raises [`Self::leader_epoch`] to `epoch` without adding it to the epoch cache. Does nothing
-    /// if `epoch` is not newer than the current one, the store is fenced, or the log was deleted.
-    pub fn raise_epoch(&self, epoch: LeaderEpoch) {
-        if let Ok(store) = self.store()
-            && self.leader_epoch() < Some(epoch)
-        {
-            self.0.state.borrow_mut().epoch = epoch.get();
-            let entry = Entry::EpochStart { log: self.0.id, epoch: epoch.get(), start: -1 };
-            store.queue_entry(self, &entry);
-        }
     }
 
     /// The upper bound for compaction: records below this offset cannot be truncated, and their

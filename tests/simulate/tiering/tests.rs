@@ -215,10 +215,10 @@ fn an_outage_neither_delays_producers_nor_deletes_local_data() {
 
 #[test]
 fn failed_requests_leave_no_holes_and_in_the_end_no_orphans() {
-    // One run uploads too few segments for each step of an upload to fail.
+    // A step of an upload fails only if all its retries do, which needs the higher rates.
     for seed in 1..=8 {
         run_with_seed(seed, 3, async |it| {
-            let faults = ObjectFaults { fail: 20, lose_response: 20, ..ObjectFaults::default() };
+            let faults = ObjectFaults { fail: 10 * seed, lose_response: 20, ..Default::default() };
             it.objects.set_faults(faults);
             it.write(15).await;
             it.objects.set_faults(ObjectFaults::default());

@@ -112,9 +112,7 @@ fn log_ends(shard: &Shard, only_internal: bool) -> (Vec<LogEnd>, Vec<Raise>) {
             partition: log.partition(),
             broker,
             broker_epoch: registration.epoch,
-            leader_epoch: newest_epoch(&image, log)
-                .filter(|_| is_usable)
-                .unwrap_or(LeaderEpoch::ZERO),
+            leader_epoch: newest_epoch(log).filter(|_| is_usable).unwrap_or(LeaderEpoch::ZERO),
             begun_epoch: log.leader_epoch().filter(|_| reports_epochs).unwrap_or_default(),
             last_epoch: log
                 .last_epoch()
@@ -132,16 +130,6 @@ fn log_ends(shard: &Shard, only_internal: bool) -> (Vec<LogEnd>, Vec<Raise>) {
 
 /// The newest epoch whose start is still in the log. An epoch without records counts, because its
 /// leader may have committed older records in it; an epoch that was truncated away does not.
-/// Nor does one from before a mirror's promotion, because batches of lower epochs can follow it,
-/// or the epoch of a truncation, which even an empty log begins.
-fn newest_epoch(image: &Image, log: &Log) -> Option<LeaderEpoch> {
-    let mirror = image.links().partition(log.partition());
-    let is_own = |epoch| {
-        mirror.is_none_or(|it| {
-            it.promotion.as_ref().is_some_and(|it| it.epoch <= epoch)
-                && it.truncation.is_none_or(|it| it.epoch < epoch)
-        })
-    };
-    let cached = log.latest_epochs(1).first().and_then(|it| LeaderEpoch::new(it.0));
-    cached.filter(|it| is_own(*it)).or(log.last_epoch())
+fn newest_epoch(log: &Log) -> Option<LeaderEpoch> {
+    LeaderEpoch::new(log.latest_epochs(1).first()?.0)
 }

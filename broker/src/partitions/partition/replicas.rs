@@ -384,6 +384,11 @@ impl Partition {
         self.replicas.get().is_none_or(|replicas| replicas.leader.borrow().is_current())
     }
 
+    /// The log end offset when this broker became the leader; `None` without followers.
+    pub(crate) fn epoch_start(&self) -> Option<Offset> {
+        self.replicas.get().map(|replicas| replicas.leader.borrow().epoch_start())
+    }
+
     /// The high watermark. Every in-sync replica has the records below it on disk, and consumers
     /// read only those.
     pub(crate) fn high_watermark(&self) -> i64 {

@@ -184,6 +184,7 @@ impl Feed {
             superseding: Offset::ZERO,
             from: entry.end,
             next: entry.end,
+            reaches_epoch: false,
             batch_bytes: 0,
         };
         let outcome = match (log_match, &partition) {
@@ -442,6 +443,7 @@ impl Feed {
             superseding: bounds.superseding,
             from,
             next: from,
+            reaches_epoch: false,
             batch_bytes: 0,
         };
         let found: storage::ReadOutcome = match read {
@@ -470,6 +472,7 @@ impl Feed {
             return None;
         }
         reader.last_sent = now;
+        outcome.reaches_epoch = partition.epoch_start().is_some_and(|it| it <= outcome.next);
         let more = reader.position < log.log_end_offset();
         let pieces = found.slices.into_iter().map(RecordSlice::Block).collect();
         Some((PartitionUpdate { outcome, pieces }, more))

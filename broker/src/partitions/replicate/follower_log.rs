@@ -8,12 +8,11 @@ use bytes::Bytes;
 use protocol::batch::BatchHeader;
 use protocol::mutation::{self, Bug};
 use protocol::native::replica::{ReplicaFetchEntry, ReplicaFetchOutcome};
-use protocol::{BrokerId, CheckedBatch, ErrorCode, LeaderEpoch, Offset, TopicPartition};
+use protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset, TopicPartition};
 use runtime::sync::Notify;
 use runtime::{Nanos, TaskClass};
 use storage::{
-    AppendContext, AppendError, AppendInfo, AppendOrigin, CompactionBounds, Log, LogObserver,
-    StoreError,
+    AppendContext, AppendError, AppendOrigin, CompactionBounds, Log, LogObserver, StoreError,
 };
 
 use super::compaction::FollowerCopy;
@@ -52,8 +51,10 @@ pub(crate) struct FollowerLog {
     start_before_trim: Cell<Option<Offset>>,
     /// The log start offset that was last sent to the leader, or is about to be.
     reported_start: Cell<Offset>,
-    /// Whether the metadata has had this replica outside the ISR in this leader epoch.
-    was_out_of_sync: Cell<bool>,
+    /// Whether the metadata has this replica outside the ISR.
+    is_out_of_sync: Cell<bool>,
+    /// Whether the leader's epoch has been started in the log since its last truncation.
+    has_started_epoch: Cell<bool>,
     /// How many offsets the log was behind the high watermark after the last response.
     lag: Cell<i64>,
     /// Whether replication of this partition has stopped.
@@ -84,6 +85,11 @@ impl LogObserver for Watcher {
     }
 }
 
+fn replica_context(shard: &Shard, epoch: LeaderEpoch) -> AppendContext {
+    let now_ms = shard.world.wall_ms();
+    AppendContext { epoch, now_ms, origin: AppendOrigin::Replica, max_timestamp: None }
+}
+
 impl FollowerLog {
     /// Starts following `leader` in `epoch`. `fetcher` is notified when records become durable.
     pub(super) fn new(
@@ -104,7 +110,8 @@ impl FollowerLog {
             leader_start: Cell::new(Offset::ZERO),
             start_before_trim: Cell::new(None),
             reported_start: Cell::new(Offset::ZERO),
-            was_out_of_sync: Cell::new(false),
+            is_out_of_sync: Cell::new(false),
+            has_started_epoch: Cell::new(false),
             lag: Cell::new(i64::MAX),
             has_ended: Cell::new(false),
             changed: Notify::new(),
@@ -137,19 +144,29 @@ impl FollowerLog {
         self.phase.set(Phase::PositionDue(at));
     }
 
-    /// Notes whether the metadata has this replica in the ISR. A copy of a log whose records were
-    /// all deleted has no epoch, and would lose to any outdated replica in a quorum recovery.
-    /// Joining the ISR proves that it has reached the start of the leader's epoch.
+    /// Notes whether the metadata has this replica in the ISR.
     pub(super) fn set_in_sync(&self, is_in_sync: bool) {
         self.log.set_catching_up(!is_in_sync);
-        let has_joined = self.was_out_of_sync.replace(!is_in_sync) && is_in_sync;
-        let is_emptied = self.log.is_empty() && self.log.log_end_offset() > Offset::ZERO;
-        if has_joined
-            && is_emptied
-            && !self.is_truncating()
-            && let Err(error) = self.log.start_epoch(self.leader().1)
+        self.is_out_of_sync.set(!is_in_sync);
+    }
+
+    /// Starts the leader's epoch in this log, which ends at `end` and has reached that epoch.
+    ///
+    /// A leader can commit records whose batches have lower epochs: those of earlier leaders, and
+    /// all of a mirror. A follower that learned epochs only from batches would lose a quorum
+    /// recovery's election to a former leader that lacks those records.
+    fn start_leader_epoch(&self, epoch: LeaderEpoch, end: Offset) {
+        // Starting an epoch would lower the compaction bounds of an incomplete copy.
+        let is_complete = |it: CompactionBounds| it.removal.max(it.superseding) <= end;
+        if !self.has_started_epoch.get()
+            && is_complete(self.log.compaction_bounds())
+            && self.log.log_end_offset() == end
+            && self.phase.get() == Phase::Streaming
+            && !self.has_ended()
+            && !mutation::on(Bug::FollowerEpochNotStarted)
         {
-            tracing::warn!(partition = %self.id, %error, "failed to record the leader's epoch");
+            // It fails only if the store is fenced or the log is deleted, which has been logged.
+            self.has_started_epoch.set(self.log.start_epoch(epoch).is_ok());
         }
     }
 
@@ -224,6 +241,9 @@ impl FollowerLog {
             FollowerAction::Append => match self.append(shard, epoch, (batches, response)).await {
                 Ok(()) => {
                     self.expected.set(outcome.next);
+                    if outcome.reaches_epoch {
+                        self.start_leader_epoch(epoch, outcome.next);
+                    }
                     self.pace_catch_up(shard, fetcher, outcome);
                     self.update_offsets(shard, &state);
                 }
@@ -266,7 +286,7 @@ impl FollowerLog {
         let lag = (outcome.high_watermark.get() - outcome.next.get()).max(0);
         let gained = self.lag.replace(lag) - lag;
         let appended = outcome.next.get() - outcome.from.get();
-        if self.was_out_of_sync.get() && gained > 0 && appended > 0 {
+        if self.is_out_of_sync.get() && gained > 0 && appended > 0 {
             let share = gained.min(appended) as f64 / appended as f64;
             let bytes = (f64::from(outcome.batch_bytes) * share) as usize;
             fetcher.catch_up_paused_until.set(shard.store.charge_catch_up(bytes));
@@ -299,7 +319,7 @@ impl FollowerLog {
         epoch: LeaderEpoch,
         (batches, response): (&[u8], &Bytes),
     ) -> Result<(), AppendError> {
-        let now_ms = shard.world.wall_ms();
+        let context = replica_context(shard, epoch);
         let memory = is_bulk(batches, response).then_some(response);
         let mut rest = batches;
         while !rest.is_empty() {
@@ -312,35 +332,11 @@ impl FollowerLog {
             if self.has_ended.get() || self.phase.get() != Phase::Streaming {
                 return Err(AppendError::Busy);
             }
-            self.append_batch(shard, (epoch, now_ms), &batch, memory)?;
+            self.log.append_received(&batch, context, memory)?;
             rest = remaining;
             shard.world.yield_if_needed().await;
         }
         Ok(())
-    }
-
-    /// Appends a batch that the leader of `epoch` has sent.
-    ///
-    /// A mirror's batches have the source cluster's epochs, so the log records `epoch` separately.
-    /// The election after a quorum recovery needs it to see that these records are more recent than
-    /// those of an earlier leader.
-    fn append_batch(
-        &self,
-        shard: &Shard,
-        (epoch, now_ms): (LeaderEpoch, i64),
-        batch: &CheckedBatch<'_>,
-        memory: Option<&Bytes>,
-    ) -> Result<AppendInfo, AppendError> {
-        let origin = AppendOrigin::Replica;
-        let context = AppendContext { epoch, now_ms, origin, max_timestamp: None };
-        let appended = self.log.append_received(batch, context, memory)?;
-        if self.log.leader_epoch() < Some(epoch)
-            && shard.view.image().links().partition(self.id).is_some()
-            && !mutation::on(Bug::MirrorFollowerEpochNotRecorded)
-        {
-            self.log.raise_epoch(epoch);
-        }
-        Ok(appended)
     }
 
     /// Adopts the leader's high watermark and log start offset.
@@ -471,8 +467,7 @@ impl FollowerLog {
             this.log.start_copy(base, &this.log.producers_before(base)).await?;
             let bounds = this.bounds_after(&outcome).ok_or("the emptied log is not empty")?;
             this.log.set_compaction_bounds(bounds)?;
-            let now_ms = shard.world.wall_ms();
-            let appended = this.append_batch(shard, (epoch, now_ms), &batch, None)?;
+            let appended = this.log.append_received(&batch, replica_context(shard, epoch), None)?;
             shard.store.durable(appended.ticket).await?;
             // The leader takes the next reported log start offset as durable.
             shard.store.durable(this.log.trim(start)?).await?;
@@ -504,6 +499,7 @@ impl FollowerLog {
         change: impl AsyncFnOnce(&Self, &Shard) -> Result<(), Box<dyn Error>> + 'static,
     ) {
         self.phase.set(Phase::Truncating);
+        self.has_started_epoch.set(false);
         self.leader_start.set(Offset::ZERO);
         let (this, fetcher, task_shard) = (Rc::clone(self), Rc::clone(fetcher), Rc::clone(shard));
         shard.world.spawn(TaskClass::Serve, async move {

@@ -108,6 +108,11 @@ impl Leader {
         self.high_watermark
     }
 
+    /// The log end offset when this broker became the leader.
+    pub(crate) fn epoch_start(&self) -> Offset {
+        self.epoch_start
+    }
+
     /// Returns true if the high watermark is at least as high as any that a previous leader
     /// exposed. Until then, clients must not be given the latest offset (KIP-207).
     pub(crate) fn is_current(&self) -> bool {

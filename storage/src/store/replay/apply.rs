@@ -86,9 +86,7 @@ impl Replay {
             }),
             Entry::EpochStart { log, epoch, start } => self.update_state(log, at, |state| {
                 state.epoch = state.epoch.max(epoch);
-                if start >= 0 {
-                    state.epochs.assign(epoch, start);
-                }
+                state.epochs.assign(epoch, start);
             }),
             Entry::Truncate { log, to, emptied, kept } => {
                 self.truncate(log, at, (to, emptied), kept);

@@ -110,7 +110,69 @@ fn an_emptied_follower_of_a_promoted_mirror_wins_the_election_against_an_outdate
     });
 }
 
+#[test]
+fn records_that_were_committed_in_an_epoch_without_records_survive_a_recovery() {
+    for loses_promotion in [false, true] {
+        play(&[], async move |_, new| {
+            let mut backup = new.back_up().await;
+            new.promote(true).await;
+            new.set("min.insync.replicas", "2").await;
+            if !loses_promotion {
+                backup = new.back_up().await;
+            }
+            let a = new.leader_of("t").await;
+            let others = Vec::from_iter(new.nodes[1..].iter().copied().filter(|it| *it != a));
+            let (b, c) = (others[0], others[1]);
+            for follower in [c, b] {
+                new.kill(&[follower]);
+                new.world.sleep(10 * SECOND).await;
+            }
+            new.write_to_leader(10..30).await;
+            new.kill(&[a]);
+            new.restart(&[b]).await;
+            assert_eq!(new.leader_of("t").await, b);
+            new.write_to_leader(90..92).await;
+            new.kill(&[b]);
+            new.restart(&[a, c]).await;
+            assert_eq!(new.read("t").await, Vec::from_iter(0..30));
+            new.lose_disk_of_leader("t").await;
+            new.recover(2, backup, false).await;
+            assert_eq!(new.read("t").await, Vec::from_iter(0..30));
+        });
+    }
+}
+
+#[test]
+fn a_deletion_from_before_a_recovery_does_not_apply_to_the_records_of_a_later_resync() {
+    play(&[], async |old, new| {
+        new.promote(true).await;
+        new.set("retention.ms", "-1").await;
+        old.kill(&old.nodes[3..]);
+        old.world.sleep(10 * SECOND).await;
+        old.admin.delete_records("t", 0, Some(8)).await.unwrap();
+        old.recover(1, old.back_up().await, false).await;
+        new.write(10..15).await;
+        old.link_to(new).await;
+        old.until("a stop", |it| it.state == PartitionState::Incomplete).await;
+        old.alter(LinkAction::Resync(vec!["t".into()])).await;
+        old.check_equal(new).await;
+        old.promote(true).await;
+        assert_eq!(old.read("t").await, Vec::from_iter(0..15));
+    });
+}
+
 impl Site {
+    /// Writes with `acks=1`, which also works below the minimum ISR.
+    async fn write_to_leader(&self, values: Range<u64>) {
+        let config = ProducerConfig { acks: Acks::Leader, idempotent: false, ..Default::default() };
+        let producer = Producer::new(&self.cluster, config).unwrap();
+        for value in values.map(u64::to_be_bytes) {
+            let record = Record { value: Some(&value), ..Record::to("t").partition(0) };
+            producer.send(record).await.unwrap().await.unwrap();
+        }
+        self.world.sleep(SECOND).await;
+    }
+
     async fn offsets(&self) -> Range<i64> {
         let offset = async |query| {
             let list = async || self.admin.list_offset("t", 0, query).await;

@@ -42,6 +42,7 @@ const REPLICA_OUTCOME: replica::ReplicaFetchOutcome = replica::ReplicaFetchOutco
     superseding: at(0),
     from: at(100),
     next: at(104),
+    reaches_epoch: false,
     batch_bytes: 11,
 };
 pub(super) const REPLICA_FETCH_RESPONSE: replica::ReplicaFetchResponse<'_> =
@@ -73,7 +74,8 @@ fn compaction_offsets_stay_with_their_partitions() {
     let request = replica::ReplicaFetchRequestView::read(&Frame::parse(&bytes).unwrap()).unwrap();
     assert_eq!(request.entries().collect::<Vec<_>>(), entries);
 
-    let plain = replica::ReplicaFetchOutcome { batch_bytes: 0, ..REPLICA_OUTCOME };
+    let plain =
+        replica::ReplicaFetchOutcome { batch_bytes: 0, reaches_epoch: true, ..REPLICA_OUTCOME };
     let outcomes =
         &[replica::ReplicaFetchOutcome { removal: at(30), superseding: at(40), ..plain }, plain];
     let bytes =
