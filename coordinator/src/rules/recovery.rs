@@ -171,9 +171,9 @@ impl Draft<'_> {
     ///
     /// Mirrors need one exception. Their batches keep the source cluster's lower epochs, and
     /// appending them removes the leader's own epoch from a log's epoch cache, so a replica that
-    /// appended nothing would win. A log with newer records is therefore preferred if it has started
-    /// that replica's epoch or a later one. This applies to every topic, because the backup may
-    /// predate an adoption or a promotion.
+    /// appended nothing would win. A log with newer records is therefore preferred if it has
+    /// started that replica's epoch or a later one. This applies to every topic, because the backup
+    /// may predate an adoption or a promotion.
     fn elect_most_complete(
         &self,
         id: TopicPartition,

@@ -221,6 +221,8 @@ fn failed_requests_leave_no_holes_and_in_the_end_no_orphans() {
             let faults = ObjectFaults { fail: 10 * seed, lose_response: 20, ..Default::default() };
             it.objects.set_faults(faults);
             it.write(15).await;
+            // At the higher rates, most segments are still waiting for their upload.
+            it.world.sleep(TIMEOUT).await;
             it.objects.set_faults(ObjectFaults::default());
             let segments = it.settle().await.remote_segments as usize;
             it.assert_complete(0).await;
