@@ -333,7 +333,7 @@ impl Partition {
     pub(crate) fn is_before_local_epochs(&self, last_epoch: Option<LeaderEpoch>) -> bool {
         let start = self.log.log_start_offset();
         let is_empty = start == self.log.log_end_offset();
-        let first = || if is_empty { Some(self.epoch()) } else { self.log.epoch_at(start.get()) };
+        let first = || if is_empty { Some(self.epoch()) } else { self.log.first_epoch() };
         self.config().tiering.is_some()
             && start > Offset::ZERO
             && last_epoch.is_some_and(|last| Some(last) < first())

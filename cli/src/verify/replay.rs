@@ -310,9 +310,9 @@ impl Replica {
     }
 
     /// Starts a new leader epoch at the first batch of that epoch. `end` is the previous log end
-    /// offset; higher epochs that started at `end` wrote no records and are dropped.
+    /// offset; other epochs that started at `end` wrote no records and are dropped.
     fn note_epoch(&mut self, batch: &Header, end: i64) {
-        self.recorded.epochs.retain(|(epoch, start)| *epoch <= batch.epoch || *start < end);
+        self.recorded.epochs.retain(|(epoch, start)| *epoch == batch.epoch || *start < end);
         if self.recorded.epochs.last().is_none_or(|(last, _)| *last < batch.epoch) {
             self.begin_epoch(batch.epoch, batch.base);
         }

@@ -199,14 +199,15 @@ impl Draft<'_> {
         let newest = current.iter().rev();
         let newest = newest.max_by_key(|it| (it.leader_epoch, it.end, it.is_intact, it.start))?;
         let begun = newest.begun_epoch.max(newest.leader_epoch);
+        let compare = |a: &LogEnd, b: &LogEnd| {
+            compare_records(a, b).then((a.is_intact, a.start).cmp(&(b.is_intact, b.start)))
+        };
         let later = current.iter().rev().filter(|it| {
             it.begun_epoch >= begun
-                && compare_records(it, newest).is_gt()
+                && compare(it, newest).is_gt()
                 && !mutation::on(Bug::MirrorIdleLeaderElected)
         });
-        let best = later.max_by(|a, b| {
-            compare_records(a, b).then((a.is_intact, a.start).cmp(&(b.is_intact, b.start)))
-        });
+        let best = later.max_by(|a, b| compare(a, b));
         let best = best.unwrap_or(newest);
         if !self.is_active(best.broker) {
             return None;

@@ -22,10 +22,10 @@ impl LeaderEpochCache {
 
     /// Records that `epoch` wrote a batch at `offset` to a log that ended at `end`.
     ///
-    /// A replica that was leader in a newer epoch without writing may later replicate records of
-    /// older epochs. The empty epoch is removed so that it does not claim them.
+    /// A replica may have started another epoch without writing in it. That epoch is removed, so
+    /// that it claims neither this batch nor the offsets that compaction has skipped before it.
     pub(crate) fn record_write(&mut self, epoch: i32, offset: i64, end: i64) {
-        while self.0.last().is_some_and(|&(last, start)| last > epoch && start >= end) {
+        while self.0.last().is_some_and(|&(last, start)| last != epoch && start >= end) {
             self.0.pop();
         }
         self.assign(epoch, offset);

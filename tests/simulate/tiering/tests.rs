@@ -215,14 +215,20 @@ fn an_outage_neither_delays_producers_nor_deletes_local_data() {
 
 #[test]
 fn failed_requests_leave_no_holes_and_in_the_end_no_orphans() {
-    // A step of an upload fails only if all its retries do, which needs the higher rates.
+    // One run uploads too few segments for each step of an upload to fail.
     for seed in 1..=8 {
         run_with_seed(seed, 3, async |it| {
-            let faults = ObjectFaults { fail: 10 * seed, lose_response: 20, ..Default::default() };
-            it.objects.set_faults(faults);
-            it.write(15).await;
-            // At the higher rates, most segments are still waiting for their upload.
-            it.world.sleep(TIMEOUT).await;
+            let fail = async {
+                loop {
+                    // A request is retried for about a second, so only an outage makes it fail.
+                    for fail in [20, 100] {
+                        let faults = ObjectFaults { fail, lose_response: 20, ..Default::default() };
+                        it.objects.set_faults(faults);
+                        it.world.sleep(Duration::from_millis(it.world.random() % 3_000)).await;
+                    }
+                }
+            };
+            futures_lite::future::or(it.write(15), fail).await;
             it.objects.set_faults(ObjectFaults::default());
             let segments = it.settle().await.remote_segments as usize;
             it.assert_complete(0).await;

@@ -32,6 +32,19 @@ fn empty_epoch_is_replaced() {
 }
 
 #[test]
+fn empty_epoch_claims_no_skipped_offsets() {
+    for (epoch, expected) in [
+        (4, &[(2, 0), (4, 10)][..]),
+        (7, &[(2, 0), (4, 10), (7, 20)]),
+        (9, &[(2, 0), (4, 10), (9, 30)]),
+    ] {
+        let mut it = epochs();
+        it.record_write(epoch, 30, 20);
+        assert_eq!(it.pairs(), expected);
+    }
+}
+
+#[test]
 fn trim_keeps_epoch_that_covers_log_start() {
     let mut it = epochs();
     it.trim(15);
