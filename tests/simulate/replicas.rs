@@ -146,10 +146,12 @@ pub(crate) async fn compare(
 ) {
     brokers().for_each(|broker| machines.sim.end_process(broker.machine()));
     let mut copies: BTreeMap<TopicPartition, Vec<Replica>> = BTreeMap::new();
+    let mut epochs: BTreeMap<TopicPartition, Vec<Vec<(i32, i64)>>> = BTreeMap::new();
     for (broker, id) in brokers().zip(1..) {
         let note = async |log: Log| {
             let partition = log.partition();
             if assigned.get(&partition).is_some_and(|(_, replicas)| replicas.contains(&id)) {
+                epochs.entry(partition).or_default().push(log.latest_epochs(usize::MAX));
                 copies.entry(partition).or_default().push(read(id, &log).await);
             }
         };
@@ -157,6 +159,12 @@ pub(crate) async fn compare(
     }
     for (partition, (name, wanted)) in &assigned {
         let copies = copies.entry(*partition).or_default();
+        // A log's first epoch may have lost its first records, and one at its end has none.
+        let epochs = epochs.entry(*partition).or_default();
+        let first = epochs.iter().filter_map(|it| Some(it.first()?.1)).max();
+        let is_inside = |offset| first < Some(offset) && copies.iter().all(|it| offset < it.end);
+        epochs.iter_mut().for_each(|it| it.retain(|it| is_inside(it.1)));
+        assert!(epochs.is_sorted_by(|a, b| a == b), "{name} ({partition}): epochs {epochs:?}");
         match agreement(name) {
             Agreement::Exact => {}
             Agreement::FromCommonStart => crate::tiering::align(copies),

@@ -31,6 +31,7 @@ pub struct SimObjects(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
+    failing_suffix: Option<&'static str>,
     objects: BTreeMap<String, Bytes>,
     faults: ObjectFaults,
     requests: u64,
@@ -44,6 +45,11 @@ impl SimObjects {
     /// Sets the faults of later requests.
     pub fn set_faults(&self, faults: ObjectFaults) {
         self.state().faults = faults;
+    }
+
+    /// Makes every write of a key that ends with `suffix` fail, until it is `None` again.
+    pub fn fail_writes(&self, suffix: Option<&'static str>) {
+        self.state().failing_suffix = suffix;
     }
 
     /// The faults that apply now.
@@ -104,6 +110,9 @@ impl SimObjects {
         key: &str,
         pieces: &[Bytes],
     ) -> Result<(), ObjectError> {
+        if self.state().failing_suffix.is_some_and(|it| key.ends_with(it)) {
+            return Err(ObjectError::Retriable("simulated failure".to_owned()));
+        }
         let (key, bytes) = (key.to_owned(), Bytes::from(pieces.concat()));
         self.change(world, move |state| drop(state.objects.insert(key, bytes))).await
     }

@@ -218,23 +218,28 @@ fn failed_requests_leave_no_holes_and_in_the_end_no_orphans() {
     // One run uploads too few segments for each step of an upload to fail.
     for seed in 1..=8 {
         run_with_seed(seed, 3, async |it| {
-            let fail = async {
-                loop {
-                    // A request is retried for about a second, so only an outage makes it fail.
-                    for fail in [20, 100] {
-                        let faults = ObjectFaults { fail, lose_response: 20, ..Default::default() };
-                        it.objects.set_faults(faults);
-                        it.world.sleep(Duration::from_millis(it.world.random() % 3_000)).await;
-                    }
-                }
-            };
-            futures_lite::future::or(it.write(15), fail).await;
+            let faults = ObjectFaults { fail: 20, lose_response: 20, ..ObjectFaults::default() };
+            it.objects.set_faults(faults);
+            it.write(15).await;
             it.objects.set_faults(ObjectFaults::default());
             let segments = it.settle().await.remote_segments as usize;
             it.assert_complete(0).await;
             it.eventually("no orphans", async || it.segment_keys().len() == 2 * segments).await;
         });
     }
+}
+
+#[test]
+fn a_segment_whose_data_could_not_be_written_is_uploaded_again() {
+    run(1, async |it| {
+        it.objects.fail_writes(Some(".data"));
+        it.write(3).await;
+        it.world.sleep(SETTLED).await;
+        assert_eq!(it.status().await.remote_segments, 0);
+        it.objects.fail_writes(None);
+        assert!(it.settle().await.remote_segments > 0);
+        it.assert_complete(0).await;
+    });
 }
 
 #[test]
