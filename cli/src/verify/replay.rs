@@ -254,10 +254,10 @@ impl Replica {
             return;
         }
         if !run.continues {
-            let mut at = 0;
+            let (mut at, mut end) = (0, run.first);
             while let Some(batch) = bytes.get(at..).filter(|it| it.len() >= BATCH_HEADER_BYTES) {
                 let batch = header(batch);
-                self.note_epoch(&batch, run.first);
+                self.note_epoch(&batch, &mut end);
                 at = at.saturating_add(batch.bytes.max(1) as usize);
             }
         }
@@ -296,8 +296,9 @@ impl Replica {
             segment.length = extent.end;
             segment.end = segment.end.max(extent.next);
             self.recorded.log_end = self.recorded.log_end.max(extent.next);
+            let mut end = extent.first;
             for batch in headers.chunks_exact(BATCH_HEADER_BYTES) {
-                self.note_epoch(&header(batch), extent.first);
+                self.note_epoch(&header(batch), &mut end);
             }
         }
         if before_checkpoint {
@@ -309,10 +310,11 @@ impl Replica {
         self.extents.push((group.file.clone(), group.at, extent));
     }
 
-    /// Starts a new leader epoch at the first batch of that epoch. `end` is the previous log end
-    /// offset; other epochs that started at `end` wrote no records and are dropped.
-    fn note_epoch(&mut self, batch: &Header, end: i64) {
-        self.recorded.epochs.retain(|(epoch, start)| *epoch == batch.epoch || *start < end);
+    /// Starts a new leader epoch at the first batch of that epoch. Other epochs that started at or
+    /// after `end` wrote no records and are dropped. Then moves `end` past the batch's base offset.
+    fn note_epoch(&mut self, batch: &Header, end: &mut i64) {
+        self.recorded.epochs.retain(|(epoch, start)| *epoch == batch.epoch || start < end);
+        *end = batch.base.saturating_add(1);
         if self.recorded.epochs.last().is_none_or(|(last, _)| *last < batch.epoch) {
             self.begin_epoch(batch.epoch, batch.base);
         }

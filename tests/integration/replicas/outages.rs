@@ -338,7 +338,7 @@ fn transaction_commits_after_a_recovery_took_its_topics_name() {
 }
 
 #[test]
-fn recovery_keeps_a_deletion_that_the_longest_log_missed() {
+fn recovery_keeps_an_unclean_election_and_a_deletion_that_the_longest_log_missed() {
     let Some(mut cluster) = start("missed-trim", 3) else { return };
     run(&cluster, "topic create t -p1 -r3 -smin.insync.replicas=2");
     cluster.prefer(TIMEOUT, |_| vec![1, 2, 3]).unwrap();
@@ -354,10 +354,10 @@ fn recovery_keeps_a_deletion_that_the_longest_log_missed() {
     assert_eq!(delete_records(&cluster, 2, 1), Ok(1));
     cluster.brokers[2].kill().unwrap();
     cluster.brokers[1].kill().unwrap();
-    // Only this log shows the second leader epoch.
+    // The second leader epoch has no records, and only the follower still shows it.
     fs::remove_dir_all(&cluster.brokers[1].plan.dir).unwrap();
     recover_from(&mut cluster, &backup);
-    assert_eq!(records(&cluster), "b:2\nc:3\n");
+    assert_eq!(records(&cluster), "b:2\n");
     finish(cluster);
 }
 
