@@ -150,6 +150,14 @@ bugs! {
     StandbyCompactsWhilePaused,
     /// A second quorum recovery can give a mirror a lower leader epoch than the first one did.
     StandbyEpochLowered,
+    /// A tiered partition's checkpoint keeps its leader epoch, however far the partition's moves on.
+    StandbyCheckpointOutdated,
+    /// A quorum recovery elects a replica whose last records were replaced by a mirror's.
+    MirrorReplacedTailElected,
+    /// A mirror's replica outside the ISR keeps the uncommitted records of an earlier leader.
+    MirrorUncommittedKept,
+    /// A mirror's leader copies compacted records before its possible successors have truncated.
+    MirrorSuccessorsNotAwaited,
     /// A quorum recovery forgets a resync that a replica has missed.
     StandbyResyncLost,
     /// The writer of an Iceberg table commits although the table's entry has changed.

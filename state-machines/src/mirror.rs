@@ -3,6 +3,11 @@
 //! After each connection and each election on the source, [`Copier::verify`] compares the leader
 //! epochs of the two logs, and the first fetch repeats the mirror's last batch. Nothing is appended
 //! unless both agree.
+//!
+//! Two leaders can copy the same offsets before and after the source has compacted them. The copies
+//! then differ although their epochs are equal, so replication cannot tell them apart. A leader
+//! therefore copies compacted records only when every replica that can be elected has a prefix of
+//! its log, and the other replicas discard their uncommitted records before they fetch.
 
 use metadata::links::{Divergence, MirrorEvent, Progress, SOURCE_OFFSET_MAX, Stop};
 use protocol::LeaderEpoch;
@@ -35,6 +40,8 @@ pub struct LocalLog {
     pub expired_below: Option<i64>,
     /// See [`metadata::links::Mirror::raised_delete_retention`].
     pub raised_delete_retention: Option<(i64, i64)>,
+    /// Whether a replica that can be elected may have records beyond the log end offset.
+    pub has_unmatched_replica: bool,
     /// The current time in milliseconds since the Unix epoch.
     pub now_ms: i64,
 }
@@ -61,6 +68,8 @@ pub enum BatchAction {
     Append,
     /// The log already has the batch.
     Skip,
+    /// Ignore the rest of the response, and fetch it again later.
+    Wait,
     /// Ignore the rest of the response, report the event, and verify again.
     Report(MirrorEvent),
     /// No correct source sends such a batch, for this reason.
@@ -79,6 +88,8 @@ pub struct Copier {
     /// A high watermark of the source, and when it was read. A mirror of a busy source never
     /// reaches the newest one, so its lag in time is measured with this one.
     target: Option<(i64, i64)>,
+    /// Whether an earlier leader may have copied records that only other replicas have.
+    may_have_copies: bool,
     progress: Progress,
 }
 
@@ -119,7 +130,7 @@ impl Copier {
             // An unclean election has lost records.
             (progress.caught_up_ms, progress.caught_up_end) = (0, None);
         }
-        Self { progress, ..Self::default() }
+        Self { progress, may_have_copies: progress.source_end > Some(end), ..Self::default() }
     }
 
     /// Requires a new [`Self::verify`].
@@ -192,7 +203,7 @@ impl Copier {
         let Some(source) = &mut self.source else { return };
         (source.start, source.end) = (source.start.max(start), source.end.max(end));
         (self.progress.source_end, self.progress.contact_ms) = (Some(source.end), sent_ms);
-        if local.is_empty && source.end > local.end {
+        if local.is_empty && !self.may_have_copies && source.end > local.end {
             (self.progress.caught_up_ms, self.progress.caught_up_end) = (sent_ms, None);
         }
     }
@@ -234,8 +245,8 @@ impl Copier {
         let limit_ms =
             kept_ms.max(if self.progress.caught_up_end.is_none() { FIRST_COPY_MS } else { 0 });
         let is_compacted = base > local.end || !has_all_records(batch);
-        let is_late =
-            !local.is_empty && local.now_ms.saturating_sub(self.progress.caught_up_ms) > limit_ms;
+        let is_late = (!local.is_empty || self.may_have_copies)
+            && local.now_ms.saturating_sub(self.progress.caught_up_ms) > limit_ms;
         if is_compacted && is_late && !mutation::on(Bug::MirrorStalenessIgnored) {
             stop(Stop::Stale)
         } else if local.stop.is_some() {
@@ -247,6 +258,11 @@ impl Copier {
             BatchAction::Invalid("it is too large to be replicated")
         } else if epoch >= local.epoch && !mutation::on(Bug::MirrorEpochNotRaised) {
             BatchAction::Report(MirrorEvent::RaiseEpoch(source.epoch))
+        } else if is_compacted
+            && local.has_unmatched_replica
+            && !mutation::on(Bug::MirrorSuccessorsNotAwaited)
+        {
+            BatchAction::Wait
         } else {
             BatchAction::Append
         }
@@ -350,6 +366,9 @@ mod tests {
         assert_eq!(decide(0, &[last, next], |it| it.now_ms = 101), BatchAction::Append);
         assert_eq!(decide(0, &[last, later], |it| it.now_ms = 100), BatchAction::Append);
         assert_eq!(decide(0, &[last, later], |it| it.now_ms = 101), stop(Some(Stop::Stale)));
+        let unmatched: fn(&mut LocalLog) = |it| it.has_unmatched_replica = true;
+        assert_eq!(decide(0, &[last, next], unmatched), BatchAction::Append);
+        assert_eq!(decide(0, &[last, later], unmatched), BatchAction::Wait);
         let raised =
             |it: &mut LocalLog| (it.now_ms, it.raised_delete_retention) = (99, Some((90, 50)));
         assert_eq!(decide(0, &[last, later], raised), stop(Some(Stop::Stale)));

@@ -23,6 +23,7 @@ use crate::load::{connect_to, create_topic};
 use crate::machines::{ClusterNode, KAFKA, Machines};
 use crate::{Totals, replicas};
 
+pub(crate) mod outages;
 pub(crate) mod standby;
 #[cfg(test)]
 mod tests;

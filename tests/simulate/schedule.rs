@@ -42,6 +42,9 @@ pub(crate) fn run(seed: u64, only: &str) -> Totals {
     if only == linking::standby::STANDBY {
         return Totals { schedules: 1, ..play(seed, linking::standby::simulate) };
     }
+    if only == linking::outages::OUTAGES {
+        return Totals { schedules: 1, ..play(seed, linking::outages::simulate) };
+    }
     if only == tables::NAME {
         return Totals { schedules: 1, ..play(seed, tables::simulate) };
     }
@@ -54,6 +57,9 @@ pub(crate) fn run(seed: u64, only: &str) -> Totals {
     }
     if only.is_empty() && seed % 16 == 15 {
         totals.add(play(seed, linking::standby::simulate));
+    }
+    if only.is_empty() && seed % 8 == 3 {
+        totals.add(play(seed, linking::outages::simulate));
     }
     if only.is_empty() && seed % 16 == 7 {
         totals.add(play(seed, tables::simulate));

@@ -401,8 +401,7 @@ impl Shard {
             }
             Some(leader) => {
                 self.resign(topic, id);
-                let is_in_sync = assignment.in_sync.contains(&own_id);
-                self.follow(log, (leader, assignment.leader_epoch), &config, is_in_sync);
+                self.follow(log, (leader, assignment), &config);
             }
             None => {
                 self.resign(topic, id);

@@ -45,6 +45,8 @@ pub(super) enum CopyError {
     InvalidBatch(i64, String),
     #[error("the source now keeps more records, and its {0} is not copied yet")]
     OutdatedConfig(&'static str),
+    #[error("the next records are compacted, so copying waits for the eligible replicas to fetch")]
+    UnmatchedReplica,
     #[error("cannot append to the mirror: {0}")]
     Append(#[from] AppendError),
     #[error("cannot read the mirror's last batch: {0}")]
@@ -189,6 +191,7 @@ impl LedMirror {
             raised_delete_retention: mirror
                 .filter(|it| !it.is_overridden("delete.retention.ms"))
                 .and_then(|it| it.raised_delete_retention),
+            has_unmatched_replica: !self.partition.do_successors_match(),
             now_ms: self.shard.world.wall_ms(),
         }
     }
@@ -367,6 +370,7 @@ impl LedMirror {
                     self.partition.traffic.appended(bytes, batch.record_count());
                 }
                 BatchAction::Skip => {}
+                BatchAction::Wait => return Err(CopyError::UnmatchedReplica),
                 BatchAction::Report(event) => return Ok(Some(event)),
                 BatchAction::Invalid(reason) => return Err(invalid(reason.to_owned())),
             }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use client::tiering::ObjectReader;
 use inspect::tiering::StoreProblem;
 use metadata::links::STORED_OVERRIDES;
+use metadata::recovery::LEADER_EPOCH_STEP;
 use metadata::remote::RemoteLog;
 use metadata::remote::checkpoint::{Checkpoint, CheckpointKey, TopicDescription};
 use metadata::remote::objects::{INDEX_BYTES_MAX, Namespace};
@@ -171,9 +172,14 @@ async fn find_existing(
     let number = number.map_or(0, |it| it.0.number.saturating_add(1));
     let earlier = state.next_number.replace(state.next_number.get().max(Some(number)));
     let known = state.current.take().map(|it| it.1);
+    // A recovery continues one step above the checkpoint's epoch, and must exceed every used one.
+    let is_recent = |key: &CheckpointKey| {
+        key.leader_epoch.get() / LEADER_EPOCH_STEP == partition.epoch().get() / LEADER_EPOCH_STEP
+            || mutation::on(Bug::StandbyCheckpointOutdated)
+    };
     let current = stored.pop_if(|(key, bytes)| match earlier {
         // A former leader may still replace its snapshot, so each leader writes its own checkpoint.
-        None => *bytes > 0 && namespace == Namespace::Tiered,
+        None => *bytes > 0 && namespace == Namespace::Tiered && is_recent(key),
         // A failed write may yet take effect, and would then be newer than any listed checkpoint.
         Some(_) => known == Some(key.to_string()),
     });

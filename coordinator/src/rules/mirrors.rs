@@ -175,11 +175,6 @@ impl Draft<'_> {
         else {
             return;
         };
-        if let MirrorEvent::RaiseEpoch(above) = event
-            && self.image.partition(id.topic, id.index).is_some_and(awaits_log_ends)
-        {
-            return self.raise_waiting_epoch(id, above);
-        }
         match event {
             MirrorEvent::Progress(progress) => {
                 state.is_adopted &= progress.caught_up_end.is_none();

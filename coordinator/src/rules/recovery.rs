@@ -37,6 +37,15 @@ fn compare_records(a: &LogEnd, b: &LogEnd) -> Ordering {
     }
 }
 
+/// Whether `log` ends with records that a later leader, whose log is in `all`, has replaced with
+/// those of a lower epoch. That happens when a topic becomes a mirror.
+fn is_replaced(log: &LogEnd, all: &[&LogEnd]) -> bool {
+    let begun = all.iter().map(|it| it.begun_epoch).max().filter(|it| *it > log.begun_epoch);
+    let mut later = all.iter().filter(|it| Some(it.begun_epoch) == begun);
+    later.any(|it| it.last_epoch < log.last_epoch && it.end > log.tail_start)
+        && !mutation::on(Bug::MirrorReplacedTailElected)
+}
+
 impl Draft<'_> {
     /// Elects a leader for each waiting partition whose registered replicas are all in `reports`.
     pub(super) fn elect_from_log_ends(&mut self, reports: &[LogEnd], now_ms: i64) {
@@ -187,7 +196,7 @@ impl Draft<'_> {
         let current = registered.map(|broker| {
             reports.iter().find(|it| (it.broker, it.broker_epoch) == (broker.broker, broker.epoch))
         });
-        let current: Vec<_> = current.collect::<Option<_>>()?;
+        let current: Vec<_> = current.map(Option::<&_>::copied).collect::<Option<_>>()?;
         // A replica that has missed a resync reports again when it has discarded its records.
         let truncation = self.image.links().partition(id).and_then(|it| it.truncation);
         if truncation
@@ -196,13 +205,14 @@ impl Draft<'_> {
             return None;
         }
         // `max_by_key` returns the last maximum; reversed, a tie goes to the preferred replica.
-        let newest = current.iter().rev();
-        let newest = newest.max_by_key(|it| (it.leader_epoch, it.end, it.is_intact, it.start))?;
+        let candidates = || current.iter().rev().filter(|it| !is_replaced(it, &current));
+        let newest =
+            candidates().max_by_key(|it| (it.leader_epoch, it.end, it.is_intact, it.start))?;
         let begun = newest.begun_epoch.max(newest.leader_epoch);
         let compare = |a: &LogEnd, b: &LogEnd| {
             compare_records(a, b).then((a.is_intact, a.start).cmp(&(b.is_intact, b.start)))
         };
-        let later = current.iter().rev().filter(|it| {
+        let later = candidates().filter(|it| {
             it.begun_epoch >= begun
                 && compare(it, newest).is_gt()
                 && !mutation::on(Bug::MirrorIdleLeaderElected)
@@ -213,7 +223,9 @@ impl Draft<'_> {
             return None;
         }
         let used = self.image.deferred_markers(id).map(|it| it.leader_epoch);
-        let used = used.chain(current.iter().map(|it| it.leader_epoch.max(it.begun_epoch)));
+        let used = used.chain(current.iter().map(|it| it.leader_epoch));
+        let begun = current.iter().map(|it| it.begun_epoch);
+        let used = used.chain(begun.filter(|_| !mutation::on(Bug::StandbyEpochLowered)));
         let used = used.chain(self.image.renamed_after(id));
         let used = used.fold(partition.leader_epoch, LeaderEpoch::max);
         // The most complete logs stay, whichever of them the recovered metadata had assigned.

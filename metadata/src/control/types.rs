@@ -241,6 +241,9 @@ pub struct LogEnd {
     pub begun_epoch: LeaderEpoch,
     /// The leader epoch of the last record; 0 if there is none, or if `begun_epoch` is 0.
     pub last_epoch: LeaderEpoch,
+    /// The start offset of `last_epoch`, or the high watermark if that is lower; 0 if `begun_epoch`
+    /// is 0.
+    pub tail_start: i64,
     /// The log start offset; 0 below format level 5.
     pub start: i64,
     /// The log end offset.

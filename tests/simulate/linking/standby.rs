@@ -29,14 +29,14 @@ use crate::machines::{ClusterNode, QUORUM, coordinator_config};
 
 /// The value of `--only` that selects these schedules.
 pub(crate) const STANDBY: &str = "standby";
-const KEYED: &str = "keyed";
+pub(super) const KEYED: &str = "keyed";
 /// Compacted at first, with a key for each record; later not compacted, with one key.
 const HISTORY: &str = "history";
 const TIERED: &[(&str, &str)] = &[("segment.ms", "500"), ("retention.ms", "-1")];
 const KEYS: u64 = 4;
 
 /// The value of each key in a partition. Outside [`KEYED`], a record's value serves as its key.
-type State = BTreeMap<u64, u64>;
+pub(super) type State = BTreeMap<u64, u64>;
 
 struct Schedule {
     world: World,
@@ -107,7 +107,10 @@ impl Site {
     }
 
     pub(super) async fn back_up(&self) -> Backup {
-        let broker = self.nodes[1];
+        self.back_up_from(self.nodes[1]).await
+    }
+
+    pub(super) async fn back_up_from(&self, broker: ClusterNode) -> Backup {
         let admin = admin_at(&self.machines.sim.world(broker.machine()), broker).await;
         let ClusterNode::Broker(id) = broker else { panic!("{broker:?} is not a broker") };
         back_up(&self.world, &admin, id.into()).await
@@ -173,7 +176,7 @@ impl Site {
     }
 
     /// The committed state of a partition, once no transaction is open in it.
-    async fn state(&self, topic: &str, partition: i32) -> State {
+    pub(super) async fn state(&self, topic: &str, partition: i32) -> State {
         let end = async || {
             self.admin.describe_topic(topic).await?;
             self.admin.list_offset(topic, partition, OffsetQuery::Latest).await

@@ -2,6 +2,7 @@
 
 mod group_offsets;
 mod recovery;
+mod replicas;
 mod share_groups;
 
 use std::ops::Range;

@@ -4,13 +4,10 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use metadata::Image;
 use metadata::control::{Command, LogEnd};
-use metadata::links::{LinkCommand, MirrorEvent};
 use metadata::recovery::{awaits_log_ends, generation, missing_brokers};
 use metadata::topic_name::is_internal;
-use protocol::mutation::{self, Bug};
-use protocol::{BrokerId, LeaderEpoch, TopicPartition};
+use protocol::{BrokerId, LeaderEpoch};
 use runtime::ShardId;
 use storage::Log;
 
@@ -65,14 +62,8 @@ pub(super) async fn report(shard: Rc<Shard>) {
             let ends = shard.on(id, move |target_shard: Rc<Shard>| async move {
                 log_ends(&target_shard, only_internal)
             });
-            let (logs, raises) = ends.await.unwrap_or_default();
-            let logs = logs
-                .chunks(LOGS_PER_COMMAND)
-                .map(|it| Command::ReportLogEnds { broker, logs: it.to_vec() });
-            let raises = raises
-                .chunks(LOGS_PER_COMMAND)
-                .map(|it| Command::Link(String::new(), LinkCommand::Report(it.to_vec())));
-            for command in logs.chain(raises) {
+            for logs in ends.await.unwrap_or_default().chunks(LOGS_PER_COMMAND) {
+                let command = Command::ReportLogEnds { broker, logs: logs.to_vec() };
                 if let Err(error) = shard.decide(command).await {
                     tracing::warn!(%error, "failed to report log end offsets; retrying");
                 }
@@ -82,21 +73,9 @@ pub(super) async fn report(shard: Rc<Shard>) {
     }
 }
 
-type Raise = (TopicPartition, LeaderEpoch, MirrorEvent);
-
-/// Returns a request to raise a mirror partition's leader epoch if its log has begun a higher one.
-/// The election chooses its epoch from those of the batches, which in a mirror are the source's.
-fn raise(image: &Image, log: &Log) -> Option<Raise> {
-    let (id, begun) = (log.partition(), log.leader_epoch()?);
-    let waiting =
-        image.links().partition(id).and(image.partition(id.topic, id.index))?.leader_epoch;
-    let is_behind = waiting < begun && !mutation::on(Bug::StandbyEpochLowered);
-    is_behind.then_some((id, waiting, MirrorEvent::RaiseEpoch(begun)))
-}
-
-fn log_ends(shard: &Shard, only_internal: bool) -> (Vec<LogEnd>, Vec<Raise>) {
+fn log_ends(shard: &Shard, only_internal: bool) -> Vec<LogEnd> {
     let (image, broker) = (shard.view.image(), shard.node.broker_id);
-    let Some(registration) = image.broker(broker) else { return Default::default() };
+    let Some(registration) = image.broker(broker) else { return Vec::new() };
     let reports_start = image.formats() >= protocol::formats::REPLICATED_LOG_START;
     let reports_epochs = image.formats() >= protocol::formats::LINKS;
     let is_waiting = |log: &Log| {
@@ -104,20 +83,20 @@ fn log_ends(shard: &Shard, only_internal: bool) -> (Vec<LogEnd>, Vec<Raise>) {
         image.partition(id.topic, id.index).is_some_and(awaits_log_ends)
             && (!only_internal || image.topic(id.topic).is_some_and(|it| is_internal(&it.name)))
     };
-    let waiting = Vec::from_iter(shard.store.logs().into_iter().filter(is_waiting));
-    let logs = waiting.iter().filter(|log| raise(&image, log).is_none()).map(|log| {
+    let logs = shard.store.logs().into_iter().filter(is_waiting).map(|log| {
         // An offline log cannot be read, so any other replica is a better leader.
         let is_usable = !log.is_offline();
         LogEnd {
             partition: log.partition(),
             broker,
             broker_epoch: registration.epoch,
-            leader_epoch: newest_epoch(log).filter(|_| is_usable).unwrap_or(LeaderEpoch::ZERO),
+            leader_epoch: newest_epoch(&log).filter(|_| is_usable).unwrap_or(LeaderEpoch::ZERO),
             begun_epoch: log.leader_epoch().filter(|_| reports_epochs).unwrap_or_default(),
             last_epoch: log
                 .last_epoch()
                 .filter(|_| reports_epochs && is_usable)
                 .unwrap_or_default(),
+            tail_start: if reports_epochs { tail_start(&log) } else { 0 },
             start: if reports_start { log.log_start_offset().get() } else { 0 },
             end: if is_usable { log.log_end_offset().get() } else { 0 },
             is_intact: is_usable
@@ -125,7 +104,14 @@ fn log_ends(shard: &Shard, only_internal: bool) -> (Vec<LogEnd>, Vec<Raise>) {
                 && !shard.loss.doubtful.contains(&log.partition()),
         }
     });
-    (logs.collect(), waiting.iter().filter_map(|log| raise(&image, log)).collect())
+    logs.collect()
+}
+
+/// See [`LogEnd::tail_start`].
+fn tail_start(log: &Log) -> i64 {
+    let starts = log.latest_epochs(2).into_iter().map(|it| it.1);
+    let last = starts.filter(|it| *it < log.log_end_offset().get()).max();
+    last.unwrap_or(i64::MAX).min(log.high_watermark().get())
 }
 
 /// The newest epoch whose start is still in the log. An epoch without records counts, because its

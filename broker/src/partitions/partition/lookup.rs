@@ -20,12 +20,14 @@ use crate::shard::Shard;
 const REMOTE_EPOCHS_MAX: usize = 256;
 
 type EpochEnd = Result<Option<(LeaderEpoch, Offset)>, ErrorCode>;
+type Lookup = (EpochEnd, Option<Offset>);
 
 /// The lookups of [`Partition::cached_epoch_end`].
 #[derive(Default)]
 pub(super) struct RemoteEpochs {
-    /// `None` while the lookup runs.
-    results: RefCell<BTreeMap<LeaderEpoch, Option<EpochEnd>>>,
+    /// `None` while the lookup runs. A result that was found while the local log had no records
+    /// holds only at the given log end offset, because a mirror may continue its last epoch.
+    results: RefCell<BTreeMap<LeaderEpoch, Option<Lookup>>>,
     finished: Notify,
 }
 
@@ -143,13 +145,15 @@ impl Partition {
             return Some(Ok(self.epoch_end(epoch)));
         }
         let results = &self.remote_epochs.results;
+        let end = self.log.log_end_offset();
         let known = results.borrow().get(&epoch).copied();
+        let known = known.filter(|it| it.and_then(|it| it.1).is_none_or(|it| it == end));
         match known {
             None => self.start_epoch_lookup(shard, epoch),
-            Some(Some(Err(_))) => drop(results.borrow_mut().remove(&epoch)),
+            Some(Some((Err(_), _))) => drop(results.borrow_mut().remove(&epoch)),
             Some(_) => {}
         }
-        known.flatten()
+        known.flatten().map(|it| it.0)
     }
 
     /// See [`crate::partitions::read::visible::VisibleLog::check_divergence`]. The result is
@@ -191,11 +195,12 @@ impl Partition {
         let (this, task_shard) = (Rc::clone(self), Rc::clone(shard));
         shard.world.spawn(TaskClass::Serve, async move {
             let _permit = task_shard.tiering.epoch_lookups.acquire(1).await;
+            let valid_at = this.log.last_epoch().is_none().then(|| this.log.log_end_offset());
             let result = match this.has_resigned() {
                 true => Err(ErrorCode::NotLeaderOrFollower),
                 false => this.epoch_end_in_any_tier(&task_shard, epoch).await,
             };
-            this.remote_epochs.results.borrow_mut().insert(epoch, Some(result));
+            this.remote_epochs.results.borrow_mut().insert(epoch, Some((result, valid_at)));
             this.remote_epochs.finished.notify_all();
         });
     }

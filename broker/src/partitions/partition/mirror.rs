@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use inspect::links::Obstacle;
+use metadata::Image;
 use metadata::config::TopicConfig;
 use metadata::links::{Mirror, MirrorEvent, MirrorState, Promotion, SCHEMAS_TOPIC};
 use metadata::recovery::epoch_before_recovery;
@@ -41,6 +42,19 @@ pub(crate) fn mirror_config(
         config.compaction_delay_ms = u64::MAX;
     }
     config
+}
+
+/// The offset from which `log` may have uncommitted records that were copied from a source. Another
+/// leader may have copied those offsets differently (see [`state_machines::mirror`]).
+pub(crate) fn uncommitted_copies(image: &Image, log: &Log) -> Option<Offset> {
+    let promotion = &image.links().partition(log.partition())?.promotion;
+    // Only committed records are deleted or compacted.
+    let committed = log.log_start_offset().max(log.compaction_bounds().superseding);
+    let from = log.high_watermark().max(committed);
+    let epoch = log.epoch_at(from.get());
+    let is_copied = promotion.as_ref().is_none_or(|it| epoch < Some(it.epoch));
+    (from < log.log_end_offset() && is_copied && !mutation::on(Bug::MirrorUncommittedKept))
+        .then_some(from)
 }
 
 /// What a shard keeps about links, besides its partitions.

@@ -389,6 +389,11 @@ impl Partition {
         self.replicas.get().map(|replicas| replicas.leader.borrow().epoch_start())
     }
 
+    /// Whether every replica that a clean election can choose has a prefix of this log.
+    pub(crate) fn do_successors_match(&self) -> bool {
+        self.replicas.get().is_none_or(|replicas| replicas.leader.borrow().do_successors_match())
+    }
+
     /// The high watermark. Every in-sync replica has the records below it on disk, and consumers
     /// read only those.
     pub(crate) fn high_watermark(&self) -> i64 {

@@ -16,12 +16,14 @@ use futures_lite::future::{or, poll_once};
 use metadata::config::TopicConfig;
 use protocol::native::replica::{ReplicaFetchEntry, ReplicaFetchRequest, ReplicaFetchResponseView};
 use protocol::native::{ENTRIES_MAX, Frame, FrameError};
-use protocol::{BrokerId, LeaderEpoch, TopicPartition};
+use protocol::{BrokerId, TopicPartition};
 use runtime::sync::Notify;
 use runtime::{Map, Nanos, TaskClass};
 use storage::Log;
 
+use super::follower::FollowerAction;
 use super::follower_log::FollowerLog;
+use crate::partitions::partition::mirror::uncommitted_copies;
 use crate::shard::Shard;
 use crate::shard::latency::analysis::follower_delay;
 use crate::shard::latency::finding::FollowerDelay;
@@ -67,15 +69,19 @@ pub(super) struct Fetcher {
 impl Shard {
     /// Starts replicating a partition from `leader` in `epoch`. A log that lost records is emptied
     /// and replicated again, unless this broker is in the ISR: the loss must then be reported to
-    /// the controller first (`scrub.rs`).
+    /// the controller first (`scrub.rs`). A mirror may have to discard its uncommitted records.
     pub(crate) fn follow(
         self: &Rc<Self>,
         log: Log,
-        (leader, epoch): (BrokerId, LeaderEpoch),
+        (leader, assignment): (BrokerId, &metadata::Partition),
         config: &TopicConfig,
-        is_in_sync: bool,
     ) {
-        let id = log.partition();
+        let (id, epoch, own_id) = (log.partition(), assignment.leader_epoch, self.node.broker_id);
+        let is_in_sync = assignment.in_sync.contains(&own_id);
+        let uncommitted = || {
+            let is_electable = is_in_sync || assignment.eligible.contains(&own_id);
+            uncommitted_copies(&self.view.image(), &log).filter(|_| !is_electable)
+        };
         log.configure(settings::log_config(config));
         let known = self.replication.follower_logs.borrow().get(&id).cloned();
         // This applies even if the log has lost records since: the leader may be about to add this
@@ -85,11 +91,12 @@ impl Shard {
             // Do this even if the leader epoch has changed: completing a reassignment adds this
             // replica to the ISR and bumps the epoch at once, and joining the ISR must be recorded.
             known.set_in_sync(is_in_sync);
-            if known.leader() == (leader, epoch) {
+            if known.leader() == (leader, epoch) && (known.has_fetched() || uncommitted().is_none())
+            {
                 return;
             }
         }
-        let must_restart = log.has_lost_data() && !is_in_sync;
+        let (must_restart, uncommitted) = (log.has_lost_data() && !is_in_sync, uncommitted());
         self.unfollow(id);
         let fetcher = self.fetcher(leader);
         let follower_log = FollowerLog::new(log, (leader, epoch), &fetcher);
@@ -99,6 +106,9 @@ impl Shard {
         fetcher.follower_logs.borrow_mut().insert(id, Rc::clone(&follower_log));
         if must_restart {
             follower_log.rebuild(self, &fetcher, "the log lost records");
+        } else if let Some(to) = uncommitted {
+            tracing::info!(partition = %id, %epoch, %to, "discarding a mirror's uncommitted records");
+            follower_log.truncate(self, &fetcher, FollowerAction::Truncate(to), &[]);
         } else {
             fetcher.schedule_position(&follower_log, Nanos::ZERO);
         }

@@ -55,6 +55,8 @@ pub(crate) struct FollowerLog {
     is_out_of_sync: Cell<bool>,
     /// Whether the leader's epoch has been started in the log since its last truncation.
     has_started_epoch: Cell<bool>,
+    /// Whether a position has been sent to the leader.
+    has_fetched: Cell<bool>,
     /// How many offsets the log was behind the high watermark after the last response.
     lag: Cell<i64>,
     /// Whether replication of this partition has stopped.
@@ -112,6 +114,7 @@ impl FollowerLog {
             reported_start: Cell::new(Offset::ZERO),
             is_out_of_sync: Cell::new(false),
             has_started_epoch: Cell::new(false),
+            has_fetched: Cell::new(false),
             lag: Cell::new(i64::MAX),
             has_ended: Cell::new(false),
             changed: Notify::new(),
@@ -174,7 +177,13 @@ impl FollowerLog {
     pub(super) fn start_streaming(&self) -> ReplicaFetchEntry {
         self.expected.set(self.log.log_end_offset());
         self.phase.set(Phase::Streaming);
+        self.has_fetched.set(true);
         self.entry()
+    }
+
+    /// Whether the leader may know this log's position, and count on its records.
+    pub(super) fn has_fetched(&self) -> bool {
+        self.has_fetched.get()
     }
 
     /// The follower's current position, as sent in a fetch.
@@ -476,7 +485,7 @@ impl FollowerLog {
     }
 
     /// Truncates or restarts the log. A restarted log takes its producer state from `producers`.
-    fn truncate(
+    pub(super) fn truncate(
         self: &Rc<Self>,
         shard: &Rc<Shard>,
         fetcher: &Rc<Fetcher>,

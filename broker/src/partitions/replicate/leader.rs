@@ -135,6 +135,11 @@ impl Leader {
         electable.filter(|it| *it != self.own_id)
     }
 
+    /// Whether the log of every one of the [`Self::successors`] is known to be a prefix of this one.
+    pub(crate) fn do_successors_match(&self) -> bool {
+        self.successors().all(|it| self.followers.get(&it).is_some_and(|it| it.durable.is_some()))
+    }
+
     /// The in-sync follower with the lowest durable offset.
     pub(crate) fn slowest_follower(&self) -> Option<BrokerId> {
         let others = self.committed_isr.in_sync.iter().filter(|member| **member != self.own_id);

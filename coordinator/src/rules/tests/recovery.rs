@@ -49,6 +49,7 @@ fn report_begun(
         leader_epoch: LeaderEpoch::new(epoch).unwrap(),
         begun_epoch: LeaderEpoch::new(begun).unwrap(),
         last_epoch: LeaderEpoch::new(last).unwrap(),
+        tail_start: end.min(10),
         end,
         is_intact: true,
         // Broker 3 has deleted its first record.
@@ -87,6 +88,10 @@ fn a_later_leader_that_has_lost_its_epoch_wins_only_with_newer_records() {
         ([(1, [4, 4, 0], 70), (2, [0, 5, 0], 7), (3, [2, 2, 2], 900)], 1),
         // Broker 1 began epoch 6, after broker 2's epoch 5, so the longer log is not preferred.
         ([(1, [4, 6, 0], 70), (2, [0, 5, 0], 107), (3, [0, 0, 0], 7)], 1),
+        // Broker 1 has uncommitted records from offset 10 on. Broker 2 has copied others to those
+        // offsets, unless its log was emptied and has not got that far.
+        ([(1, [4, 4, 4], 70), (2, [0, 5, 0], 11), (3, [0, 0, 0], 7)], 2),
+        ([(1, [4, 4, 4], 70), (2, [0, 5, 0], 10), (3, [0, 0, 0], 7)], 1),
     ] {
         let (mut cluster, id) = recovered(&[]);
         assert_eq!(report_begun(&mut cluster, id, &ends), Some((leader, 3_000_001)), "{ends:?}");
@@ -105,6 +110,7 @@ fn a_log_whose_records_were_all_deleted_wins_by_its_end_offset() {
             leader_epoch: LeaderEpoch::new(leader_epoch).unwrap(),
             begun_epoch: LeaderEpoch::new(4).unwrap(),
             last_epoch: LeaderEpoch::new(last_epoch).unwrap(),
+            tail_start: start,
             start,
             end,
             is_intact: true,

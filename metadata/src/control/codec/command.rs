@@ -185,7 +185,7 @@ structs! {
 }
 
 /// The last byte of older releases is `is_intact`. Its second bit announces the log start offset,
-/// and its third bit `begun_epoch` and `last_epoch`.
+/// and its third bit `begun_epoch`, `last_epoch` and `tail_start`.
 impl Field for LogEnd {
     fn put(&self, out: &mut Vec<u8>) {
         self.partition.put(out);
@@ -201,6 +201,7 @@ impl Field for LogEnd {
         if has_begun {
             self.begun_epoch.put(out);
             self.last_epoch.put(out);
+            self.tail_start.put(out);
         }
     }
 
@@ -210,9 +211,13 @@ impl Field for LogEnd {
             (fields.take("broker epoch")?, fields.take("leader epoch")?);
         let (end, [flags]) = (fields.take("end")?, fields.array("flags")?);
         let start = if flags & 2 != 0 { fields.take("start")? } else { 0 };
-        let (begun_epoch, last_epoch) = match flags & 4 != 0 {
-            true => (fields.take("begun epoch")?, fields.take("last epoch")?),
-            false => (LeaderEpoch::ZERO, LeaderEpoch::ZERO),
+        let (begun_epoch, last_epoch, tail_start) = match flags & 4 != 0 {
+            true => (
+                fields.take("begun epoch")?,
+                fields.take("last epoch")?,
+                fields.take("tail start")?,
+            ),
+            false => (LeaderEpoch::ZERO, LeaderEpoch::ZERO, 0),
         };
         if flags >> 1 != u8::from(start != 0) | u8::from(begun_epoch != LeaderEpoch::ZERO) << 1 {
             return Err(DecodeError::Invalid(name));
@@ -224,6 +229,7 @@ impl Field for LogEnd {
             leader_epoch,
             begun_epoch,
             last_epoch,
+            tail_start,
             start,
             end,
             is_intact: flags & 1 == 1,

@@ -1,0 +1,58 @@
+//! Mirrors whose leader changes.
+
+use client::{CommittedRead, LogPosition};
+
+use super::*;
+
+#[test]
+fn an_empty_replica_that_is_elected_uncleanly_does_not_copy_past_a_removed_tombstone() {
+    play(&[], async |old, new| {
+        new.set("min.insync.replicas", "1").await;
+        new.set("unclean.leader.election.enable", "true").await;
+        // The controller must know how far the mirror has got.
+        new.world.sleep(35 * SECOND).await;
+        new.kill(&new.nodes[1..]);
+        new.machines.sim.replace_disk(new.nodes[1].machine(), 1);
+        for (key, value) in COMPACTED {
+            old.set(key, value).await;
+        }
+        old.put(3, None).await;
+        for value in 0..10 {
+            old.write(value * 10..value * 10 + 1).await;
+            old.world.sleep(SECOND).await;
+        }
+        new.restart(&new.nodes[1..2]).await;
+        new.until("a stop", |it| it.state == PartitionState::Stale).await;
+    });
+}
+
+#[test]
+fn an_epoch_that_a_tiered_mirror_continues_does_not_keep_its_earlier_end_offset() {
+    let sim = Sim::new(1);
+    let played = sim.clone().run(|world| async move {
+        let new = Site::with_store(&sim, &world, 2, Some(SimObjects::default()));
+        let (old, new) = zip(Site::start(&sim, &world, 1), new).await;
+        create_topic(&old.cluster, "t", 1, &[("segment.ms", "500")]).await;
+        old.write(0..5).await;
+        new.link_to(&old).await;
+        new.until_caught_up().await;
+        new.set("remote.storage.enable", "true").await;
+        new.set("local.retention.ms", "500").await;
+        world.sleep(15 * SECOND).await;
+        new.restart(&new.nodes[1..]).await;
+        let diverges = async |offset| {
+            let topic = new.admin.describe_topic("t").await.unwrap();
+            let position = [(0, LogPosition { offset, epoch: 0 })];
+            let read = new.admin.read_committed(&topic, &position, 2_000).await.unwrap();
+            matches!(read[0], CommittedRead::Diverged(_))
+        };
+        assert!(!diverges(5).await);
+        old.write(5..10).await;
+        old.restart(&old.nodes[1..]).await;
+        old.write(10..12).await;
+        world.sleep(15 * SECOND).await;
+        assert!(!diverges(8).await);
+        assert!(diverges(11).await);
+    });
+    played.unwrap_or_else(|stuck| panic!("{stuck}"));
+}
