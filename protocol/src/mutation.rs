@@ -150,7 +150,7 @@ bugs! {
     StandbyCompactsWhilePaused,
     /// A second quorum recovery can give a mirror a lower leader epoch than the first one did.
     StandbyEpochLowered,
-    /// A tiered partition's checkpoint keeps its leader epoch, however far the partition's moves on.
+    /// A tiered partition's checkpoint is kept although its leader epoch is far too low.
     StandbyCheckpointOutdated,
     /// A quorum recovery elects a replica whose last records were replaced by a mirror's.
     MirrorReplacedTailElected,

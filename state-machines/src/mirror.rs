@@ -7,7 +7,7 @@
 //! Two leaders can copy the same offsets before and after the source has compacted them. The copies
 //! then differ although their epochs are equal, so replication cannot tell them apart. A leader
 //! therefore copies compacted records only when every replica that can be elected has a prefix of
-//! its log, and the other replicas discard their uncommitted records before they fetch.
+//! its log, and it makes the other replicas discard their uncommitted records.
 
 use metadata::links::{Divergence, MirrorEvent, Progress, SOURCE_OFFSET_MAX, Stop};
 use protocol::LeaderEpoch;
@@ -40,6 +40,10 @@ pub struct LocalLog {
     pub expired_below: Option<i64>,
     /// See [`metadata::links::Mirror::raised_delete_retention`].
     pub raised_delete_retention: Option<(i64, i64)>,
+    /// Whether its cleanup policy includes compaction.
+    pub is_compacted: bool,
+    /// The source's high watermark in the progress that the controller has stored.
+    pub stored_source_end: Option<i64>,
     /// Whether a replica that can be elected may have records beyond the log end offset.
     pub has_unmatched_replica: bool,
     /// The current time in milliseconds since the Unix epoch.
@@ -258,7 +262,11 @@ impl Copier {
             BatchAction::Invalid("it is too large to be replicated")
         } else if epoch >= local.epoch && !mutation::on(Bug::MirrorEpochNotRaised) {
             BatchAction::Report(MirrorEvent::RaiseEpoch(source.epoch))
-        } else if is_compacted
+        } else if local.is_compacted && local.is_empty && local.stored_source_end <= Some(local.end)
+        {
+            // A later leader with an empty log must know that other replicas may have records.
+            BatchAction::Report(MirrorEvent::Progress(self.progress))
+        } else if (is_compacted || local.is_compacted)
             && local.has_unmatched_replica
             && !mutation::on(Bug::MirrorSuccessorsNotAwaited)
         {
@@ -369,6 +377,9 @@ mod tests {
         let unmatched: fn(&mut LocalLog) = |it| it.has_unmatched_replica = true;
         assert_eq!(decide(0, &[last, next], unmatched), BatchAction::Append);
         assert_eq!(decide(0, &[last, later], unmatched), BatchAction::Wait);
+        let compacted =
+            |it: &mut LocalLog| (it.has_unmatched_replica, it.is_compacted) = (true, true);
+        assert_eq!(decide(0, &[last, next], compacted), BatchAction::Wait);
         let raised =
             |it: &mut LocalLog| (it.now_ms, it.raised_delete_retention) = (99, Some((90, 50)));
         assert_eq!(decide(0, &[last, later], raised), stop(Some(Stop::Stale)));

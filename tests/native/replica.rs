@@ -34,6 +34,7 @@ fn entry(topic: TopicId, index: i32) -> ReplicaFetchEntry {
         durable: Offset::ZERO,
         log_start: Offset::ZERO,
         cleaned: Offset::ZERO,
+        uncommitted: Offset::ZERO,
         delay: 0,
     }
 }

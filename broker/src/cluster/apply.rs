@@ -401,7 +401,8 @@ impl Shard {
             }
             Some(leader) => {
                 self.resign(topic, id);
-                self.follow(log, (leader, assignment), &config);
+                let is_in_sync = assignment.in_sync.contains(&own_id);
+                self.follow(log, (leader, assignment.leader_epoch), &config, is_in_sync);
             }
             None => {
                 self.resign(topic, id);

@@ -27,6 +27,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The same for the stops that rarely end by themselves, and whose check fetches a full response.
 const SLOW_RECHECK_INTERVAL: Duration = Duration::from_secs(30);
+const REMOTE_READ_WAIT: Duration = Duration::from_secs(1);
 /// An election on the source causes this many failures in a row, which are not logged.
 const QUIET_FAILURES: u32 = 2;
 /// The limit on the decompressed size of a message in an old format.
@@ -45,7 +46,7 @@ pub(super) enum CopyError {
     InvalidBatch(i64, String),
     #[error("the source now keeps more records, and its {0} is not copied yet")]
     OutdatedConfig(&'static str),
-    #[error("the next records are compacted, so copying waits for the eligible replicas to fetch")]
+    #[error("the topic is compacted, so copying waits until all eligible replicas have fetched")]
     UnmatchedReplica,
     #[error("cannot append to the mirror: {0}")]
     Append(#[from] AppendError),
@@ -191,6 +192,8 @@ impl LedMirror {
             raised_delete_retention: mirror
                 .filter(|it| !it.is_overridden("delete.retention.ms"))
                 .and_then(|it| it.raised_delete_retention),
+            is_compacted: self.partition.config().cleanup.compact,
+            stored_source_end: stored.and_then(|it| it.progress.source_end),
             has_unmatched_replica: !self.partition.do_successors_match(),
             now_ms: self.shard.world.wall_ms(),
         }
@@ -208,7 +211,9 @@ impl LedMirror {
         }
         let limit = ReadLimit { max_bytes: 1, end: Offset::MAX, at_least_one: true };
         if last < log.log_start_offset() {
-            tiered::until_loaded(shard, self.partition.id, last.get()).await;
+            // The load continues for the next attempt, while the fetcher serves other partitions.
+            let loaded = tiered::until_loaded(shard, self.partition.id, last.get());
+            shard.world.timeout(REMOTE_READ_WAIT, loaded).await.or(Err(CopyError::RemoteRead))?;
             return match tiered::read(shard, log, last.get(), limit) {
                 Ok(tiered::RemoteRead::Records(batches, _)) => {
                     Ok(BatchHeader::peek(&batches).copied())

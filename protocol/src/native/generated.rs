@@ -9185,6 +9185,7 @@ pub mod corelog {
             pub const VT_FORGOTTEN: ::flatbuffers::VOffsetT = 14;
             pub const VT_CLEANED: ::flatbuffers::VOffsetT = 16;
             pub const VT_CATCH_UP_PAUSE_US: ::flatbuffers::VOffsetT = 18;
+            pub const VT_UNCOMMITTED: ::flatbuffers::VOffsetT = 20;
 
             #[inline]
             pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -9202,6 +9203,9 @@ pub mod corelog {
             ) -> ::flatbuffers::WIPOffset<ReplicaFetchRequest<'bldr>> {
                 let mut builder = ReplicaFetchRequestBuilder::new(_fbb);
                 builder.add_broker_epoch(args.broker_epoch);
+                if let Some(x) = args.uncommitted {
+                    builder.add_uncommitted(x);
+                }
                 builder.add_catch_up_pause_us(args.catch_up_pause_us);
                 if let Some(x) = args.cleaned {
                     builder.add_cleaned(x);
@@ -9291,6 +9295,18 @@ pub mod corelog {
                         .unwrap()
                 }
             }
+            #[inline]
+            pub fn uncommitted(&self) -> Option<::flatbuffers::Vector<'a, i64>> {
+                // Safety:
+                // Created from valid Table for this object
+                // which contains a valid value in this slot
+                unsafe {
+                    self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, i64>>>(
+                        ReplicaFetchRequest::VT_UNCOMMITTED,
+                        None,
+                    )
+                }
+            }
         }
 
         impl ::flatbuffers::Verifiable for ReplicaFetchRequest<'_> {
@@ -9308,6 +9324,7 @@ pub mod corelog {
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, ReplicaPartition>>>("forgotten", Self::VT_FORGOTTEN, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, i64>>>("cleaned", Self::VT_CLEANED, false)?
      .visit_field::<u32>("catch_up_pause_us", Self::VT_CATCH_UP_PAUSE_US, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, i64>>>("uncommitted", Self::VT_UNCOMMITTED, false)?
      .finish();
                 Ok(())
             }
@@ -9322,6 +9339,7 @@ pub mod corelog {
                 Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, ReplicaPartition>>>,
             pub cleaned: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, i64>>>,
             pub catch_up_pause_us: u32,
+            pub uncommitted: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, i64>>>,
         }
         impl<'a> Default for ReplicaFetchRequestArgs<'a> {
             #[inline]
@@ -9335,6 +9353,7 @@ pub mod corelog {
                     forgotten: None,
                     cleaned: None,
                     catch_up_pause_us: 0,
+                    uncommitted: None,
                 }
             }
         }
@@ -9399,6 +9418,16 @@ pub mod corelog {
                 );
             }
             #[inline]
+            pub fn add_uncommitted(
+                &mut self,
+                uncommitted: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b, i64>>,
+            ) {
+                self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
+                    ReplicaFetchRequest::VT_UNCOMMITTED,
+                    uncommitted,
+                );
+            }
+            #[inline]
             pub fn new(
                 _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
             ) -> ReplicaFetchRequestBuilder<'a, 'b, A> {
@@ -9423,6 +9452,7 @@ pub mod corelog {
                 ds.field("forgotten", &self.forgotten());
                 ds.field("cleaned", &self.cleaned());
                 ds.field("catch_up_pause_us", &self.catch_up_pause_us());
+                ds.field("uncommitted", &self.uncommitted());
                 ds.finish()
             }
         }

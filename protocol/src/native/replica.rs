@@ -33,6 +33,9 @@ pub struct ReplicaFetchEntry {
     pub log_start: Offset,
     /// The follower has compacted its log below this offset. 0 from an older release.
     pub cleaned: Offset,
+    /// How many offsets before `end` were copied from another cluster and are not known to be
+    /// committed. Never above `end`; 0 from an older release.
+    pub uncommitted: Offset,
     /// What delayed the follower before this report, for the leader's flight recorder, or 0 if the
     /// follower does not say. `docs/internals/latency.md` gives the encoding.
     pub delay: u32,
@@ -140,7 +143,7 @@ fn check_offsets(
     if list.is_none_or(|list| list.len() == count && list.iter().all(|it| it >= 0)) {
         Ok(())
     } else {
-        Err(frame.invalid_field("invalid compaction offsets"))
+        Err(frame.invalid_field("an invalid list of offsets"))
     }
 }
 
@@ -179,6 +182,7 @@ impl ReplicaFetchRequest<'_> {
             });
             let forgotten = Some(builder.create_vector_from_iter(forgotten));
             let cleaned = offsets(builder, self.entries.iter().map(|it| it.cleaned));
+            let uncommitted = offsets(builder, self.entries.iter().map(|it| it.uncommitted));
             let fields = generated::ReplicaFetchRequestArgs {
                 broker: self.broker,
                 broker_epoch: self.broker_epoch,
@@ -188,6 +192,7 @@ impl ReplicaFetchRequest<'_> {
                 forgotten,
                 cleaned,
                 catch_up_pause_us: self.catch_up_pause_us,
+                uncommitted,
             };
             generated::ReplicaFetchRequest::create(builder, &fields)
         })
@@ -207,9 +212,11 @@ impl<'a> ReplicaFetchRequestView<'a> {
         frame.check_entry_count(entries.len())?;
         frame.check_entry_count(forgotten.len())?;
         check_offsets(frame, table.cleaned(), entries.len())?;
-        for entry in entries {
+        check_offsets(frame, table.uncommitted(), entries.len())?;
+        for (at, entry) in entries.iter().enumerate() {
             check_index(frame, entry.partition())?;
             let fits = (0..=entry.end()).contains(&entry.durable())
+                && offset_at(table.uncommitted(), at).get() <= entry.end()
                 && entry.log_start() >= 0
                 && entry.leader_epoch() >= 0;
             if !fits {
@@ -250,6 +257,7 @@ impl<'a> ReplicaFetchRequestView<'a> {
     /// Returns [`ReplicaFetchRequest::entries`].
     pub fn entries(&self) -> impl ExactSizeIterator<Item = ReplicaFetchEntry> + use<'a> {
         let (entries, cleaned) = (self.table.entries().unwrap_or_default(), self.table.cleaned());
+        let uncommitted = self.table.uncommitted();
         entries.iter().enumerate().map(move |(at, it)| ReplicaFetchEntry {
             partition: partition(it.topic(), it.partition()),
             leader_epoch: LeaderEpoch::new(it.leader_epoch()).unwrap_or_default(),
@@ -258,6 +266,7 @@ impl<'a> ReplicaFetchRequestView<'a> {
             durable: offset(it.durable()),
             log_start: offset(it.log_start()),
             cleaned: offset_at(cleaned, at),
+            uncommitted: offset_at(uncommitted, at),
             delay: it.reserved(),
         })
     }

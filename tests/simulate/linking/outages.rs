@@ -1,7 +1,7 @@
 //! Schedules in which a mirror's brokers go down in any order while its source compacts, so that
-//! different leaders copy the same offsets. The mirror may have been promoted before, and its quorum
-//! may be recovered afterwards. All replicas must end up with the same batches, and with the latest
-//! value of each key.
+//! different leaders copy the same offsets. The mirror may have been promoted before, and its
+//! quorum may be recovered afterwards. All replicas must end up with the same batches, and with the
+//! latest value of each key.
 
 use client::{Acks, Producer, ProducerConfig, Record};
 use futures_lite::future::zip;

@@ -25,7 +25,7 @@ type Lookup = (EpochEnd, Option<Offset>);
 /// The lookups of [`Partition::cached_epoch_end`].
 #[derive(Default)]
 pub(super) struct RemoteEpochs {
-    /// `None` while the lookup runs. A result that was found while the local log had no records
+    /// `None` while the lookup runs. A result that was asked for while the local log had no records
     /// holds only at the given log end offset, because a mirror may continue its last epoch.
     results: RefCell<BTreeMap<LeaderEpoch, Option<Lookup>>>,
     finished: Notify,
@@ -192,10 +192,10 @@ impl Partition {
         }
         results.insert(epoch, None);
         drop(results);
+        let valid_at = self.log.last_epoch().is_none().then(|| self.log.log_end_offset());
         let (this, task_shard) = (Rc::clone(self), Rc::clone(shard));
         shard.world.spawn(TaskClass::Serve, async move {
             let _permit = task_shard.tiering.epoch_lookups.acquire(1).await;
-            let valid_at = this.log.last_epoch().is_none().then(|| this.log.log_end_offset());
             let result = match this.has_resigned() {
                 true => Err(ErrorCode::NotLeaderOrFollower),
                 false => this.epoch_end_in_any_tier(&task_shard, epoch).await,

@@ -6,7 +6,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use inspect::links::Obstacle;
-use metadata::Image;
 use metadata::config::TopicConfig;
 use metadata::links::{Mirror, MirrorEvent, MirrorState, Promotion, SCHEMAS_TOPIC};
 use metadata::recovery::epoch_before_recovery;
@@ -44,17 +43,10 @@ pub(crate) fn mirror_config(
     config
 }
 
-/// The offset from which `log` may have uncommitted records that were copied from a source. Another
-/// leader may have copied those offsets differently (see [`state_machines::mirror`]).
-pub(crate) fn uncommitted_copies(image: &Image, log: &Log) -> Option<Offset> {
-    let promotion = &image.links().partition(log.partition())?.promotion;
-    // Only committed records are deleted or compacted.
-    let committed = log.log_start_offset().max(log.compaction_bounds().superseding);
-    let from = log.high_watermark().max(committed);
-    let epoch = log.epoch_at(from.get());
-    let is_copied = promotion.as_ref().is_none_or(|it| epoch < Some(it.epoch));
-    (from < log.log_end_offset() && is_copied && !mutation::on(Bug::MirrorUncommittedKept))
-        .then_some(from)
+/// The offset below which a replica knows its records to be committed. Only those are deleted or
+/// compacted, and the high watermark may be older than that after a restart.
+pub(crate) fn committed_offset(log: &Log) -> Offset {
+    log.high_watermark().max(log.log_start_offset()).max(log.compaction_bounds().superseding)
 }
 
 /// What a shard keeps about links, besides its partitions.
@@ -309,6 +301,10 @@ impl Shard {
         if due.is_none() && log.log_end_offset() >= start {
             return false;
         }
+        // Starting the truncation's epoch must not vouch for records that no later leader has seen.
+        let is_follower =
+            assignment.replicas.len() > 1 && assignment.leader != Some(self.node.broker_id);
+        let kept = if is_follower { committed_offset(log) } else { Offset::MAX };
         self.tiering.restarting.borrow_mut().insert(id);
         let (shard, log) = (Rc::clone(self), log.clone());
         self.world.spawn(TaskClass::Serve, async move {
@@ -316,7 +312,8 @@ impl Shard {
                 let Some(due) = due else { return log.start_at(start).await };
                 // A failure must not keep a full disk from being emptied.
                 save(&shard).await;
-                let end = due.end.and_then(Offset::new).filter(|_| begun >= due.previous);
+                let end = due.end.and_then(Offset::new).map(|it| it.min(kept));
+                let end = end.filter(|_| begun >= due.previous);
                 let end = end.filter(|it| *it >= log.log_start_offset() && log.can_truncate_committed(*it));
                 tracing::warn!(partition = %id, end = %log.log_end_offset(), to = end.map(Offset::get), "discarding records of a mirror to copy them again");
                 match end {

@@ -148,6 +148,8 @@ impl Feed {
             end: entry.end,
             last_epoch: entry.last_epoch,
             durable: entry.durable,
+            uncommitted_from: Offset::new(entry.end.get() - entry.uncommitted.get())
+                .filter(|it| *it < entry.end),
         };
         let partition = shard.partition(entry.partition);
         let log_match = match &partition {

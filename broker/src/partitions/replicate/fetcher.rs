@@ -16,14 +16,12 @@ use futures_lite::future::{or, poll_once};
 use metadata::config::TopicConfig;
 use protocol::native::replica::{ReplicaFetchEntry, ReplicaFetchRequest, ReplicaFetchResponseView};
 use protocol::native::{ENTRIES_MAX, Frame, FrameError};
-use protocol::{BrokerId, TopicPartition};
+use protocol::{BrokerId, LeaderEpoch, TopicPartition};
 use runtime::sync::Notify;
 use runtime::{Map, Nanos, TaskClass};
 use storage::Log;
 
-use super::follower::FollowerAction;
 use super::follower_log::FollowerLog;
-use crate::partitions::partition::mirror::uncommitted_copies;
 use crate::shard::Shard;
 use crate::shard::latency::analysis::follower_delay;
 use crate::shard::latency::finding::FollowerDelay;
@@ -69,19 +67,15 @@ pub(super) struct Fetcher {
 impl Shard {
     /// Starts replicating a partition from `leader` in `epoch`. A log that lost records is emptied
     /// and replicated again, unless this broker is in the ISR: the loss must then be reported to
-    /// the controller first (`scrub.rs`). A mirror may have to discard its uncommitted records.
+    /// the controller first (`scrub.rs`).
     pub(crate) fn follow(
         self: &Rc<Self>,
         log: Log,
-        (leader, assignment): (BrokerId, &metadata::Partition),
+        (leader, epoch): (BrokerId, LeaderEpoch),
         config: &TopicConfig,
+        is_in_sync: bool,
     ) {
-        let (id, epoch, own_id) = (log.partition(), assignment.leader_epoch, self.node.broker_id);
-        let is_in_sync = assignment.in_sync.contains(&own_id);
-        let uncommitted = || {
-            let is_electable = is_in_sync || assignment.eligible.contains(&own_id);
-            uncommitted_copies(&self.view.image(), &log).filter(|_| !is_electable)
-        };
+        let id = log.partition();
         log.configure(settings::log_config(config));
         let known = self.replication.follower_logs.borrow().get(&id).cloned();
         // This applies even if the log has lost records since: the leader may be about to add this
@@ -91,24 +85,22 @@ impl Shard {
             // Do this even if the leader epoch has changed: completing a reassignment adds this
             // replica to the ISR and bumps the epoch at once, and joining the ISR must be recorded.
             known.set_in_sync(is_in_sync);
-            if known.leader() == (leader, epoch) && (known.has_fetched() || uncommitted().is_none())
-            {
+            if known.leader() == (leader, epoch) {
                 return;
             }
         }
-        let (must_restart, uncommitted) = (log.has_lost_data() && !is_in_sync, uncommitted());
+        let must_restart = log.has_lost_data() && !is_in_sync;
         self.unfollow(id);
         let fetcher = self.fetcher(leader);
-        let follower_log = FollowerLog::new(log, (leader, epoch), &fetcher);
+        let image = self.view.image();
+        let follower_log =
+            FollowerLog::new(log, (leader, epoch), &fetcher, image.links().partition(id));
         follower_log.set_in_sync(is_in_sync);
         self.replication.follower_logs.borrow_mut().insert(id, Rc::clone(&follower_log));
         fetcher.forgotten.borrow_mut().remove(&id);
         fetcher.follower_logs.borrow_mut().insert(id, Rc::clone(&follower_log));
         if must_restart {
             follower_log.rebuild(self, &fetcher, "the log lost records");
-        } else if let Some(to) = uncommitted {
-            tracing::info!(partition = %id, %epoch, %to, "discarding a mirror's uncommitted records");
-            follower_log.truncate(self, &fetcher, FollowerAction::Truncate(to), &[]);
         } else {
             fetcher.schedule_position(&follower_log, Nanos::ZERO);
         }

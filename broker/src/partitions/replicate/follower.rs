@@ -60,6 +60,7 @@ impl Follower {
             end: log.end(),
             last_epoch: log.last_epoch(),
             durable: log.durable(),
+            uncommitted_from: None,
         }
     }
 

@@ -5,6 +5,7 @@ use std::error::Error;
 use std::rc::{Rc, Weak};
 
 use bytes::Bytes;
+use metadata::links::MirrorPartition;
 use protocol::batch::BatchHeader;
 use protocol::mutation::{self, Bug};
 use protocol::native::replica::{ReplicaFetchEntry, ReplicaFetchOutcome};
@@ -20,6 +21,7 @@ use super::fetcher::Fetcher;
 use super::follower::{Follower, FollowerAction, LeaderResponse};
 use super::log_bounds::{FollowerPosition, LogBounds};
 use crate::partitions::partition::is_bulk;
+use crate::partitions::partition::mirror::committed_offset;
 use crate::partitions::read::visible::VisibleLog;
 use crate::partitions::read::{PartitionFetch, PartitionFetchResult, check_epoch};
 use crate::shard::Shard;
@@ -55,8 +57,8 @@ pub(crate) struct FollowerLog {
     is_out_of_sync: Cell<bool>,
     /// Whether the leader's epoch has been started in the log since its last truncation.
     has_started_epoch: Cell<bool>,
-    /// Whether a position has been sent to the leader.
-    has_fetched: Cell<bool>,
+    /// If the partition is or was a mirror: batches of lower leader epochs may be copies.
+    first_own_epoch: Option<LeaderEpoch>,
     /// How many offsets the log was behind the high watermark after the last response.
     lag: Cell<i64>,
     /// Whether replication of this partition has stopped.
@@ -98,6 +100,7 @@ impl FollowerLog {
         log: Log,
         (leader, epoch): (BrokerId, LeaderEpoch),
         fetcher: &Rc<Fetcher>,
+        mirror: Option<&MirrorPartition>,
     ) -> Rc<Self> {
         let known = log.high_watermark();
         // From now on, records above the high watermark must not be deleted.
@@ -114,7 +117,7 @@ impl FollowerLog {
             reported_start: Cell::new(Offset::ZERO),
             is_out_of_sync: Cell::new(false),
             has_started_epoch: Cell::new(false),
-            has_fetched: Cell::new(false),
+            first_own_epoch: mirror.map(|it| it.promotion.as_ref().map_or(epoch, |it| it.epoch)),
             lag: Cell::new(i64::MAX),
             has_ended: Cell::new(false),
             changed: Notify::new(),
@@ -177,13 +180,7 @@ impl FollowerLog {
     pub(super) fn start_streaming(&self) -> ReplicaFetchEntry {
         self.expected.set(self.log.log_end_offset());
         self.phase.set(Phase::Streaming);
-        self.has_fetched.set(true);
         self.entry()
-    }
-
-    /// Whether the leader may know this log's position, and count on its records.
-    pub(super) fn has_fetched(&self) -> bool {
-        self.has_fetched.get()
     }
 
     /// The follower's current position, as sent in a fetch.
@@ -199,8 +196,20 @@ impl FollowerLog {
             durable: position.durable,
             log_start,
             cleaned: self.log.cleaned_offset(),
+            uncommitted: self.uncommitted_copies(),
             delay: 0,
         }
+    }
+
+    /// See [`ReplicaFetchEntry::uncommitted`].
+    fn uncommitted_copies(&self) -> Offset {
+        // A record of this cluster's own epochs proves that the records before it agree, too.
+        let is_copied = |own| self.log.last_epoch().is_some_and(|last| last < own);
+        if !self.first_own_epoch.is_some_and(is_copied) {
+            return Offset::ZERO;
+        }
+        let count = self.log.log_end_offset().get() - committed_offset(&self.log).get();
+        Offset::new(count).unwrap_or_default()
     }
 
     /// Handles this partition's part of the leader's `response`: its state and batches.
@@ -231,6 +240,7 @@ impl FollowerLog {
             end: self.log.end(),
             last_epoch: None,
             durable: Offset::ZERO,
+            uncommitted_from: None,
         };
         let action = self.follower.borrow_mut().on_response(&position, &state, &self.log);
         if action == FollowerAction::Append {
@@ -485,7 +495,7 @@ impl FollowerLog {
     }
 
     /// Truncates or restarts the log. A restarted log takes its producer state from `producers`.
-    pub(super) fn truncate(
+    fn truncate(
         self: &Rc<Self>,
         shard: &Rc<Shard>,
         fetcher: &Rc<Fetcher>,

@@ -135,7 +135,7 @@ impl Leader {
         electable.filter(|it| *it != self.own_id)
     }
 
-    /// Whether the log of every one of the [`Self::successors`] is known to be a prefix of this one.
+    /// Whether each of the [`Self::successors`] is known to have a prefix of this log.
     pub(crate) fn do_successors_match(&self) -> bool {
         self.successors().all(|it| self.followers.get(&it).is_some_and(|it| it.durable.is_some()))
     }
@@ -215,12 +215,18 @@ impl Leader {
         // Only committed records are deleted, and a replica that can be elected has all of those.
         let CommittedIsr { in_sync, eligible, .. } = &self.committed_isr;
         let mut electable = in_sync.iter().chain(eligible).chain(self.pending_isr.iter().flatten());
-        let can_continue = progress.durable.is_some()
-            || electable.any(|it| *it == peer.broker)
-            || position.is_comparable(log)
-            || mutation::on(Bug::TrimmedEpochsTrusted);
-        let log_match =
+        let is_trusted = progress.durable.is_some() || electable.any(|it| *it == peer.broker);
+        let can_continue =
+            is_trusted || position.is_comparable(log) || mutation::on(Bug::TrimmedEpochsTrusted);
+        let mut log_match =
             if can_continue { LogMatch::of(position, log) } else { LogMatch::OutOfRange };
+        if log_match == LogMatch::Matches
+            && !is_trusted
+            && let Some((epoch, end)) = position.last_epoch.zip(position.uncommitted_from)
+            && !mutation::on(Bug::MirrorUncommittedKept)
+        {
+            log_match = LogMatch::Diverges { epoch, end };
+        }
         if log_match == LogMatch::Matches {
             progress.reached(now, position.durable.min(position.end), log.end());
         } else {

@@ -54,6 +54,9 @@ pub(crate) struct FollowerPosition {
     pub(crate) last_epoch: Option<LeaderEpoch>,
     /// The offset below which the follower's log is durable.
     pub(crate) durable: Offset,
+    /// From this offset on, the follower has uncommitted records of a mirror, which can differ from
+    /// the leader's although their epochs are equal (see [`state_machines::mirror`]).
+    pub(crate) uncommitted_from: Option<Offset>,
 }
 
 impl FollowerPosition {

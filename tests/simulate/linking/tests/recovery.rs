@@ -222,3 +222,32 @@ fn after_a_quorum_recovery_no_mirror_is_compacted_with_configs_that_its_source_c
         });
     }
 }
+
+#[test]
+fn applying_a_missed_resync_does_not_make_a_replica_with_an_uncommitted_record_win_the_election() {
+    play(&[], async |old, new| {
+        let promote = async || {
+            new.promote(true).await;
+            new.alter(LinkAction::Delete).await;
+        };
+        promote().await;
+        let outdated = new.leader_of("t").await;
+        let others = Vec::from_iter(new.nodes[1..].iter().copied().filter(|it| *it != outdated));
+        new.kill(&others);
+        new.write_to_leader(90..91).await;
+        new.kill(&[outdated]);
+        new.restart(&others).await;
+        new.link_to(old).await;
+        old.write(10..15).await;
+        new.until_caught_up().await;
+        promote().await;
+        new.write(91..92).await;
+        old.write(15..20).await;
+        new.link_to(old).await;
+        new.until("a stop", |it| it.state == PartitionState::Diverged).await;
+        new.alter(LinkAction::Resync(vec!["t".into()])).await;
+        new.until_caught_up().await;
+        new.recover(2, new.back_up_from(others[0]).await, false).await;
+        assert_eq!(new.read("t").await, Vec::from_iter(0..20));
+    });
+}

@@ -6,18 +6,13 @@ use super::*;
 
 #[test]
 fn an_empty_replica_that_is_elected_uncleanly_does_not_copy_past_a_removed_tombstone() {
-    play(&[], async |old, new| {
+    play(COMPACTED, async |old, new| {
         new.set("min.insync.replicas", "1").await;
         new.set("unclean.leader.election.enable", "true").await;
-        // The controller must know how far the mirror has got.
-        new.world.sleep(35 * SECOND).await;
         new.kill(&new.nodes[1..]);
         new.machines.sim.replace_disk(new.nodes[1].machine(), 1);
-        for (key, value) in COMPACTED {
-            old.set(key, value).await;
-        }
         old.put(3, None).await;
-        for value in 0..10 {
+        for value in 0..70 {
             old.write(value * 10..value * 10 + 1).await;
             old.world.sleep(SECOND).await;
         }

@@ -51,8 +51,13 @@ fn isr(in_sync: &[i32], partition_epoch: i32, in_sync_min: usize) -> CommittedIs
 fn catch_up(leader: &mut Leader, id: i32, seconds: u64, end: i64) {
     let (log, peer) = (Log(end), PeerIdentity { broker: broker(id), broker_epoch: 1, session: 1 });
     let (leader_epoch, last_epoch) = (LeaderEpoch::ZERO, log.last_epoch());
-    let position =
-        FollowerPosition { leader_epoch, end: log.end(), last_epoch, durable: log.end() };
+    let position = FollowerPosition {
+        leader_epoch,
+        end: log.end(),
+        last_epoch,
+        durable: log.end(),
+        uncommitted_from: None,
+    };
     leader.on_follower_fetch(at(seconds), peer, &position, &log).unwrap();
     leader.advance(log.end());
 }
@@ -98,7 +103,31 @@ fn follower_that_reports_but_receives_nothing_does_not_rejoin() {
     leader.update_isr(isr(&[1], 1, 2));
     let peer = PeerIdentity { broker: broker(2), broker_epoch: 1, session: 1 };
     let (leader_epoch, last_epoch, end) = (LeaderEpoch::ZERO, Log(5).last_epoch(), Log(5).end());
-    let position = FollowerPosition { leader_epoch, end, last_epoch, durable: end };
+    let position =
+        FollowerPosition { leader_epoch, end, last_epoch, durable: end, uncommitted_from: None };
     leader.on_follower_fetch(at(4), peer, &position, &Log(6)).unwrap();
     assert_eq!(request(&mut leader, 4), None);
+}
+
+#[test]
+fn only_a_follower_that_cannot_be_elected_discards_its_uncommitted_copies() {
+    let mut leader = leader(2);
+    leader.update_isr(CommittedIsr { eligible: vec![broker(2)], ..isr(&[1], 1, 2) });
+    let (epoch, committed) = (LeaderEpoch::ZERO, Log(3).end());
+    let mut fetch = |id, end: i64| {
+        let peer = PeerIdentity { broker: broker(id), broker_epoch: 1, session: 1 };
+        let end = Log(end).end();
+        let position = FollowerPosition {
+            leader_epoch: epoch,
+            end,
+            last_epoch: Some(epoch),
+            durable: end,
+            uncommitted_from: (committed < end).then_some(committed),
+        };
+        leader.on_follower_fetch(at(1), peer, &position, &Log(6)).unwrap()
+    };
+    assert_eq!(fetch(2, 5), LogMatch::Matches);
+    assert_eq!(fetch(3, 5), LogMatch::Diverges { epoch, end: committed });
+    assert_eq!(fetch(3, 3), LogMatch::Matches);
+    assert_eq!(fetch(3, 5), LogMatch::Matches, "these records are from this leader");
 }

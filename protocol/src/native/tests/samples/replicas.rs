@@ -10,6 +10,7 @@ const REPLICA_ENTRY: replica::ReplicaFetchEntry = replica::ReplicaFetchEntry {
     durable: at(90),
     log_start: at(10),
     cleaned: at(0),
+    uncommitted: at(0),
     delay: 0,
 };
 pub(super) const REPLICA_FETCH: replica::ReplicaFetchRequest<'_> = replica::ReplicaFetchRequest {
@@ -67,7 +68,11 @@ pub(super) const REPLICA_FETCH_RESPONSE: replica::ReplicaFetchResponse<'_> =
 #[test]
 fn compaction_offsets_stay_with_their_partitions() {
     let mut encoder = Encoder::new();
-    let compacted = replica::ReplicaFetchEntry { cleaned: at(40), ..REPLICA_FETCH.entries[0] };
+    let compacted = replica::ReplicaFetchEntry {
+        cleaned: at(40),
+        uncommitted: at(5),
+        ..REPLICA_FETCH.entries[0]
+    };
     let entries = &[REPLICA_FETCH.entries[1], compacted];
     let request = replica::ReplicaFetchRequest { entries, ..REPLICA_FETCH };
     let bytes = frame_bytes(request.encode(7, &mut encoder), &[]);
