@@ -156,7 +156,7 @@ bugs! {
     MirrorReplacedTailElected,
     /// A mirror's replica outside the ISR keeps the uncommitted records of an earlier leader.
     MirrorUncommittedKept,
-    /// A mirror's leader copies compacted records before its possible successors have truncated.
+    /// A mirror's leader copies before its possible successors have truncated their logs.
     MirrorSuccessorsNotAwaited,
     /// A quorum recovery forgets a resync that a replica has missed.
     StandbyResyncLost,

@@ -6,8 +6,8 @@
 //!
 //! Two leaders can copy the same offsets before and after the source has compacted them. The copies
 //! then differ although their epochs are equal, so replication cannot tell them apart. A leader
-//! therefore copies compacted records only when every replica that can be elected has a prefix of
-//! its log, and it makes the other replicas discard their uncommitted records.
+//! therefore copies only when every replica that can be elected has a prefix of its log, and it
+//! makes the other replicas discard their uncommitted records.
 
 use metadata::links::{Divergence, MirrorEvent, Progress, SOURCE_OFFSET_MAX, Stop};
 use protocol::LeaderEpoch;
@@ -40,10 +40,8 @@ pub struct LocalLog {
     pub expired_below: Option<i64>,
     /// See [`metadata::links::Mirror::raised_delete_retention`].
     pub raised_delete_retention: Option<(i64, i64)>,
-    /// Whether its cleanup policy includes compaction.
-    pub is_compacted: bool,
-    /// The source's high watermark in the progress that the controller has stored.
-    pub stored_source_end: Option<i64>,
+    /// Whether the controller has stored any high watermark of the source.
+    pub has_stored_progress: bool,
     /// Whether a replica that can be elected may have records beyond the log end offset.
     pub has_unmatched_replica: bool,
     /// The current time in milliseconds since the Unix epoch.
@@ -134,7 +132,7 @@ impl Copier {
             // An unclean election has lost records.
             (progress.caught_up_ms, progress.caught_up_end) = (0, None);
         }
-        Self { progress, may_have_copies: progress.source_end > Some(end), ..Self::default() }
+        Self { progress, may_have_copies: progress.source_end.is_some(), ..Self::default() }
     }
 
     /// Requires a new [`Self::verify`].
@@ -262,14 +260,10 @@ impl Copier {
             BatchAction::Invalid("it is too large to be replicated")
         } else if epoch >= local.epoch && !mutation::on(Bug::MirrorEpochNotRaised) {
             BatchAction::Report(MirrorEvent::RaiseEpoch(source.epoch))
-        } else if local.is_compacted && local.is_empty && local.stored_source_end <= Some(local.end)
-        {
+        } else if local.is_empty && !local.has_stored_progress {
             // A later leader with an empty log must know that other replicas may have records.
             BatchAction::Report(MirrorEvent::Progress(self.progress))
-        } else if (is_compacted || local.is_compacted)
-            && local.has_unmatched_replica
-            && !mutation::on(Bug::MirrorSuccessorsNotAwaited)
-        {
+        } else if local.has_unmatched_replica && !mutation::on(Bug::MirrorSuccessorsNotAwaited) {
             BatchAction::Wait
         } else {
             BatchAction::Append
@@ -374,12 +368,13 @@ mod tests {
         assert_eq!(decide(0, &[last, next], |it| it.now_ms = 101), BatchAction::Append);
         assert_eq!(decide(0, &[last, later], |it| it.now_ms = 100), BatchAction::Append);
         assert_eq!(decide(0, &[last, later], |it| it.now_ms = 101), stop(Some(Stop::Stale)));
-        let unmatched: fn(&mut LocalLog) = |it| it.has_unmatched_replica = true;
-        assert_eq!(decide(0, &[last, next], unmatched), BatchAction::Append);
-        assert_eq!(decide(0, &[last, later], unmatched), BatchAction::Wait);
-        let compacted =
-            |it: &mut LocalLog| (it.has_unmatched_replica, it.is_compacted) = (true, true);
-        assert_eq!(decide(0, &[last, next], compacted), BatchAction::Wait);
+        assert_eq!(
+            decide(0, &[last, next], |it| it.has_unmatched_replica = true),
+            BatchAction::Wait
+        );
+        let first =
+            decide(0, &[last, next], |it| (it.is_empty, it.has_own_retention) = (true, true));
+        assert!(matches!(first, BatchAction::Report(MirrorEvent::Progress(_))));
         let raised =
             |it: &mut LocalLog| (it.now_ms, it.raised_delete_retention) = (99, Some((90, 50)));
         assert_eq!(decide(0, &[last, later], raised), stop(Some(Stop::Stale)));

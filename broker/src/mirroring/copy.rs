@@ -46,7 +46,7 @@ pub(super) enum CopyError {
     InvalidBatch(i64, String),
     #[error("the source now keeps more records, and its {0} is not copied yet")]
     OutdatedConfig(&'static str),
-    #[error("the topic is compacted, so copying waits until all eligible replicas have fetched")]
+    #[error("copying waits until every in-sync or eligible replica has fetched from this leader")]
     UnmatchedReplica,
     #[error("cannot append to the mirror: {0}")]
     Append(#[from] AppendError),
@@ -192,8 +192,7 @@ impl LedMirror {
             raised_delete_retention: mirror
                 .filter(|it| !it.is_overridden("delete.retention.ms"))
                 .and_then(|it| it.raised_delete_retention),
-            is_compacted: self.partition.config().cleanup.compact,
-            stored_source_end: stored.and_then(|it| it.progress.source_end),
+            has_stored_progress: stored.is_some_and(|it| it.progress.source_end.is_some()),
             has_unmatched_replica: !self.partition.do_successors_match(),
             now_ms: self.shard.world.wall_ms(),
         }

@@ -58,6 +58,10 @@ fn describe(shard: &Shard, image: &Image, partition: &Partition) -> Option<Parti
     };
     (status.state, status.reason) = if let Some(mirror) = partition.mirror() {
         progress = mirror.copier.borrow_mut().progress(end);
+        if stored.stop.is_some() {
+            // A resync also discards what an earlier leader may have committed.
+            end = end.max(partition.epoch_start().map_or(0, protocol::Offset::get));
+        }
         let waiting = |reason: &str| (PartitionState::Mirroring, Some(reason.to_owned()));
         match (stored.stop.map(explain), &*mirror.error.borrow()) {
             (Some((state, reason)), _) => (state, Some(reason.to_owned())),

@@ -203,7 +203,10 @@ impl Draft<'_> {
             MirrorEvent::Restart { start, skipped } => {
                 (state.start, state.skipped, state.stop) =
                     (start, state.skipped.saturating_add(skipped), None);
-                (state.progress.caught_up_ms, state.progress.caught_up_end) = (self.now_ms, None);
+                // Otherwise a replica may have records after `start` whose tombstones are gone.
+                if state.progress.source_end.is_none() {
+                    state.progress.caught_up_ms = self.now_ms;
+                }
                 epoch = next(epoch);
                 if let Some(remote) = self.image.remote_log(id).filter(|it| it.start() < start) {
                     self.add_record(Record::RemoteLogAdvanced {

@@ -302,9 +302,14 @@ impl Shard {
             return false;
         }
         // Starting the truncation's epoch must not vouch for records that no later leader has seen.
-        let is_follower =
-            assignment.replicas.len() > 1 && assignment.leader != Some(self.node.broker_id);
-        let kept = if is_follower { committed_offset(log) } else { Offset::MAX };
+        let is_outdated = assignment.replicas.len() > 1
+            && !assignment
+                .in_sync
+                .iter()
+                .chain(&assignment.eligible)
+                .any(|it| *it == self.node.broker_id)
+            && due.is_some_and(|it| begun.next() < Some(it.epoch));
+        let kept = if is_outdated { committed_offset(log) } else { Offset::MAX };
         self.tiering.restarting.borrow_mut().insert(id);
         let (shard, log) = (Rc::clone(self), log.clone());
         self.world.spawn(TaskClass::Serve, async move {

@@ -6,19 +6,25 @@ use super::*;
 
 #[test]
 fn an_empty_replica_that_is_elected_uncleanly_does_not_copy_past_a_removed_tombstone() {
-    play(COMPACTED, async |old, new| {
-        new.set("min.insync.replicas", "1").await;
-        new.set("unclean.leader.election.enable", "true").await;
-        new.kill(&new.nodes[1..]);
-        new.machines.sim.replace_disk(new.nodes[1].machine(), 1);
-        old.put(3, None).await;
-        for value in 0..70 {
-            old.write(value * 10..value * 10 + 1).await;
-            old.world.sleep(SECOND).await;
-        }
-        new.restart(&new.nodes[1..2]).await;
-        new.until("a stop", |it| it.state == PartitionState::Stale).await;
-    });
+    for is_overtaken in [false, true] {
+        play(COMPACTED, async move |old, new| {
+            new.set("min.insync.replicas", "1").await;
+            new.set("unclean.leader.election.enable", "true").await;
+            new.kill(&new.nodes[1..]);
+            new.machines.sim.replace_disk(new.nodes[1].machine(), 1);
+            old.put(3, None).await;
+            for value in 0..70 {
+                old.write(value * 10..value * 10 + 1).await;
+                old.world.sleep(SECOND).await;
+            }
+            if is_overtaken {
+                old.set("cleanup.policy", "compact,delete").await;
+                old.admin.delete_records("t", 0, Some(1)).await.unwrap();
+            }
+            new.restart(&new.nodes[1..2]).await;
+            new.until("a stop", |it| it.state == PartitionState::Stale).await;
+        });
+    }
 }
 
 #[test]
