@@ -150,7 +150,10 @@ fn decompression_is_bounded_per_request_and_the_rest_can_be_retried() {
     if server.is_kafka() {
         return;
     }
-    let mut wire = tests::wire::Wire::connect(server.plan.kafka).unwrap();
+    // On a busy machine, recompressing 100 MB takes longer than the usual timeout.
+    let stream = std::net::TcpStream::connect(("127.0.0.1", server.plan.kafka)).unwrap();
+    stream.set_read_timeout(Some(std::time::Duration::from_secs(60))).unwrap();
+    let mut wire = tests::wire::Wire::over(stream);
     let batch = misstated(Compression::Zstd, -1, &[NOW], &vec![0; 1_000_000]);
     for (topic, config) in [("plain", "producer"), ("recompressed", "lz4")] {
         assert_eq!(wire.create_topic(topic, 1, &[("compression.type", config)]).unwrap(), 0);

@@ -23,8 +23,9 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 PARTITIONS = 4
 DELETES = 0.1
-# The fraction of obsolete records that must be removed. The newest segments are not compacted.
-REMOVED_FRACTION = 0.7
+# The fraction of obsolete records that must be removed. The active segments are not compacted, and in
+# the smallest run they can hide a third of those records.
+REMOVED_FRACTION = 0.6
 COMPACTION_TIMEOUT_S = 180
 TOPIC = {
     "cleanup.policy": "compact",

@@ -397,9 +397,12 @@ fn neither_records_nor_group_offsets_expire_while_the_source_is_unreachable() {
         old.kill(&old.nodes);
         old.world.sleep(320 * SECOND).await;
         assert_eq!(new.read("t").await, Vec::from_iter(0..10));
+        assert_eq!(new.committed("group").await, 3);
         new.promote(true).await;
         old.world.sleep(15 * SECOND).await;
-        assert_eq!((new.committed("group").await, new.read("t").await), (3, Vec::new()));
+        assert!(new.read("t").await.is_empty());
+        // The group moves to the log start offset if retention runs before the promotion ends.
+        assert!([3, 10].contains(&new.committed("group").await));
     });
 }
 

@@ -111,9 +111,9 @@ fn follower_that_reports_but_receives_nothing_does_not_rejoin() {
 
 #[test]
 fn only_a_follower_that_cannot_be_elected_discards_its_uncommitted_copies() {
-    let mut leader = leader(2);
-    leader.update_isr(CommittedIsr { eligible: vec![broker(2)], ..isr(&[1], 1, 2) });
     let (epoch, committed) = (LeaderEpoch::ZERO, Log(3).end());
+    let replicas = CommittedIsr { eligible: vec![broker(2)], ..isr(&[1], 1, 2) };
+    let mut leader = Leader::new(at(0), (broker(1), epoch), replicas, &Log(6), committed);
     let mut fetch = |id, end: i64| {
         let peer = PeerIdentity { broker: broker(id), broker_epoch: 1, session: 1 };
         let end = Log(end).end();
