@@ -210,7 +210,8 @@ impl LedMirror {
         }
         let limit = ReadLimit { max_bytes: 1, end: Offset::MAX, at_least_one: true };
         if last < log.log_start_offset() {
-            // The load continues for the next attempt, while the fetcher serves other partitions.
+            // Waiting longer would delay the fetcher's other partitions. The download continues in
+            // the background, so a later attempt finds the batch in the cache.
             let loaded = tiered::until_loaded(shard, self.partition.id, last.get());
             shard.world.timeout(REMOTE_READ_WAIT, loaded).await.or(Err(CopyError::RemoteRead))?;
             return match tiered::read(shard, log, last.get(), limit) {

@@ -59,7 +59,8 @@ fn describe(shard: &Shard, image: &Image, partition: &Partition) -> Option<Parti
     (status.state, status.reason) = if let Some(mirror) = partition.mirror() {
         progress = mirror.copier.borrow_mut().progress(end);
         if stored.stop.is_some() {
-            // A resync also discards what an earlier leader may have committed.
+            // A new leader's high watermark may be too low, and the report of what a resync
+            // discards must include all records that the previous leader may have committed.
             end = end.max(partition.epoch_start().map_or(0, protocol::Offset::get));
         }
         let waiting = |reason: &str| (PartitionState::Mirroring, Some(reason.to_owned()));

@@ -301,7 +301,8 @@ impl Shard {
         if due.is_none() && log.log_end_offset() >= start {
             return false;
         }
-        // Starting the truncation's epoch must not vouch for records that no later leader has seen.
+        // After the truncation, a quorum recovery takes this log to be as current as the leader's.
+        // A replica that missed the previous epoch must therefore drop its uncommitted records too.
         let is_outdated = assignment.replicas.len() > 1
             && !assignment
                 .in_sync

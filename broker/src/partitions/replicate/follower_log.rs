@@ -57,7 +57,8 @@ pub(crate) struct FollowerLog {
     is_out_of_sync: Cell<bool>,
     /// Whether the leader's epoch has been started in the log since its last truncation.
     has_started_epoch: Cell<bool>,
-    /// If the partition is or was a mirror: batches of lower leader epochs may be copies.
+    /// Batches below this leader epoch may have been copied from another cluster. `None` if the
+    /// partition has never been a mirror.
     first_own_epoch: Option<LeaderEpoch>,
     /// How many offsets the log was behind the high watermark after the last response.
     lag: Cell<i64>,
