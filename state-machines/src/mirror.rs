@@ -44,6 +44,8 @@ pub struct LocalLog {
     pub has_stored_progress: bool,
     /// Whether a replica that can be elected may have records beyond the log end offset.
     pub has_unmatched_replica: bool,
+    /// Whether an assigned replica is not in the ISR.
+    pub has_out_of_sync_replica: bool,
     /// The current time in milliseconds since the Unix epoch.
     pub now_ms: i64,
 }
@@ -90,8 +92,8 @@ pub struct Copier {
     /// A high watermark of the source, and when it was read. A mirror of a busy source never
     /// reaches the newest one, so its lag in time is measured with this one.
     target: Option<(i64, i64)>,
-    /// Whether an earlier leader may have copied records that only other replicas have.
-    may_have_copies: bool,
+    /// Whether an earlier leader may have copied records.
+    has_copied_before: bool,
     progress: Progress,
 }
 
@@ -132,7 +134,15 @@ impl Copier {
             // An unclean election has lost records.
             (progress.caught_up_ms, progress.caught_up_end) = (0, None);
         }
-        Self { progress, may_have_copies: progress.source_end.is_some(), ..Self::default() }
+        Self { progress, has_copied_before: progress.source_end.is_some(), ..Self::default() }
+    }
+
+    /// Whether any replica may have records. They keep those that have the source's leader epochs,
+    /// also if the leader's log is empty after an unclean election.
+    fn may_have_records(&self, local: &LocalLog) -> bool {
+        !local.is_empty
+            || self.has_copied_before
+            || local.is_adopted && local.has_out_of_sync_replica
     }
 
     /// Requires a new [`Self::verify`].
@@ -205,7 +215,7 @@ impl Copier {
         let Some(source) = &mut self.source else { return };
         (source.start, source.end) = (source.start.max(start), source.end.max(end));
         (self.progress.source_end, self.progress.contact_ms) = (Some(source.end), sent_ms);
-        if local.is_empty && !self.may_have_copies && source.end > local.end {
+        if source.end > local.end && !self.may_have_records(local) {
             (self.progress.caught_up_ms, self.progress.caught_up_end) = (sent_ms, None);
         }
     }
@@ -247,9 +257,14 @@ impl Copier {
         let limit_ms =
             kept_ms.max(if self.progress.caught_up_end.is_none() { FIRST_COPY_MS } else { 0 });
         let is_compacted = base > local.end || !has_all_records(batch);
-        let is_late = (!local.is_empty || self.may_have_copies)
+        let is_late = self.may_have_records(local)
             && local.now_ms.saturating_sub(self.progress.caught_up_ms) > limit_ms;
-        if is_compacted && is_late && !mutation::on(Bug::MirrorStalenessIgnored) {
+        let is_stale = is_compacted && is_late && !mutation::on(Bug::MirrorStalenessIgnored);
+        // A later leader with an empty log must know that other replicas may have records.
+        let store_progress = BatchAction::Report(MirrorEvent::Progress(self.progress));
+        if is_stale && !local.is_empty && !local.has_stored_progress {
+            store_progress
+        } else if is_stale {
             stop(Stop::Stale)
         } else if local.stop.is_some() {
             BatchAction::Report(MirrorEvent::Stop(None))
@@ -261,8 +276,7 @@ impl Copier {
         } else if epoch >= local.epoch && !mutation::on(Bug::MirrorEpochNotRaised) {
             BatchAction::Report(MirrorEvent::RaiseEpoch(source.epoch))
         } else if local.is_empty && !local.has_stored_progress {
-            // A later leader with an empty log must know that other replicas may have records.
-            BatchAction::Report(MirrorEvent::Progress(self.progress))
+            store_progress
         } else if local.has_unmatched_replica && !mutation::on(Bug::MirrorSuccessorsNotAwaited) {
             BatchAction::Wait
         } else {
@@ -350,6 +364,7 @@ mod tests {
             end: 10,
             last_epoch: Some(epoch(2)),
             epoch: epoch(5),
+            has_stored_progress: true,
             ..LocalLog::default()
         };
         change(&mut local);
@@ -372,9 +387,14 @@ mod tests {
             decide(0, &[last, next], |it| it.has_unmatched_replica = true),
             BatchAction::Wait
         );
-        let first =
-            decide(0, &[last, next], |it| (it.is_empty, it.has_own_retention) = (true, true));
-        assert!(matches!(first, BatchAction::Report(MirrorEvent::Progress(_))));
+        let first = decide(0, &[last, next], |it| {
+            (it.is_empty, it.has_own_retention, it.has_stored_progress) = (true, true, false);
+        });
+        let late =
+            decide(0, &[last, later], |it| (it.now_ms, it.has_stored_progress) = (101, false));
+        for action in [first, late] {
+            assert!(matches!(action, BatchAction::Report(MirrorEvent::Progress(_))));
+        }
         let raised =
             |it: &mut LocalLog| (it.now_ms, it.raised_delete_retention) = (99, Some((90, 50)));
         assert_eq!(decide(0, &[last, later], raised), stop(Some(Stop::Stale)));

@@ -204,7 +204,7 @@ impl Draft<'_> {
                 (state.start, state.skipped, state.stop) =
                     (start, state.skipped.saturating_add(skipped), None);
                 // Otherwise a replica may have records after `start` whose tombstones are gone.
-                if state.progress.source_end.is_none() {
+                if state.progress.source_end.is_none() && !state.is_adopted {
                     state.progress.caught_up_ms = self.now_ms;
                 }
                 epoch = next(epoch);

@@ -161,6 +161,34 @@ fn a_deletion_from_before_a_recovery_does_not_apply_to_the_records_of_a_later_re
     });
 }
 
+#[test]
+fn a_tiered_mirror_that_lost_its_disks_continues_above_the_epochs_of_a_recovered_source() {
+    let sim = Sim::new(1);
+    let played = sim.clone().run(|world| async move {
+        let new = Site::with_store(&sim, &world, 2, Some(SimObjects::default()));
+        let (old, new) = zip(Site::start(&sim, &world, 1), new).await;
+        create_topic(&old.cluster, "t", 1, &[("segment.ms", "500")]).await;
+        old.write(0..5).await;
+        new.link_to(&old).await;
+        new.until_caught_up().await;
+        new.set("remote.storage.enable", "true").await;
+        world.sleep(15 * SECOND).await;
+        let backup = new.back_up().await;
+        for values in [5..10, 10..15] {
+            old.recover(1, old.back_up().await, false).await;
+            old.write(values).await;
+            world.sleep(15 * SECOND).await;
+        }
+        let used = new.admin.link(NAME, &[]).await.unwrap().topics[0].partitions[0].leader_epoch;
+        new.recover(2, backup, true).await;
+        new.until("a higher epoch", |it| it.end_offset == 15 && it.leader_epoch > used).await;
+        new.promote(true).await;
+        new.write(15..20).await;
+        assert_eq!(new.read("t").await, Vec::from_iter(0..20));
+    });
+    played.unwrap_or_else(|stuck| panic!("{stuck}"));
+}
+
 impl Site {
     /// Writes with `acks=1`, which also works below the minimum ISR.
     async fn write_to_leader(&self, values: Range<u64>) {

@@ -28,6 +28,39 @@ fn an_empty_replica_that_is_elected_uncleanly_does_not_copy_past_a_removed_tombs
 }
 
 #[test]
+fn an_empty_leader_of_an_adopted_topic_copies_only_after_the_other_replicas_are_truncated() {
+    for is_overtaken in [false, true] {
+        play(COMPACTED, async move |old, new| {
+            new.promote(true).await;
+            new.alter(LinkAction::Delete).await;
+            zip(
+                old.set("cleanup.policy", "compact,delete"),
+                new.set("cleanup.policy", "compact,delete"),
+            )
+            .await;
+            new.set("unclean.leader.election.enable", "true").await;
+            new.kill(&new.nodes[1..]);
+            new.machines.sim.replace_disk(new.nodes[1].machine(), 1);
+            old.put(3, None).await;
+            for value in 0..70 {
+                old.write(value * 10..value * 10 + 1).await;
+                old.world.sleep(SECOND).await;
+            }
+            if is_overtaken {
+                old.admin.delete_records("t", 0, Some(1)).await.unwrap();
+            }
+            new.restart(&new.nodes[1..2]).await;
+            new.link_to(old).await;
+            new.until("a stop", |it| it.state == PartitionState::Stale).await;
+            new.restart(&new.nodes[2..]).await;
+            if !is_overtaken {
+                new.check_equal(old).await;
+            }
+        });
+    }
+}
+
+#[test]
 fn an_epoch_that_a_tiered_mirror_continues_does_not_keep_its_earlier_end_offset() {
     let sim = Sim::new(1);
     let played = sim.clone().run(|world| async move {
