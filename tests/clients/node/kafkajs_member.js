@@ -14,7 +14,11 @@ async function main() {
   const [bootstrap, groupId, topic] = process.argv.slice(2)
   const retry = { retries: 100, maxRetryTime: 1000 }
   const kafka = new Kafka({ clientId: 'kafkajs', brokers: [bootstrap], logLevel: logLevel.NOTHING, retry })
-  const consumer = kafka.consumer({ groupId, sessionTimeout: 6000, heartbeatInterval: 500, maxWaitTimeInMs: 200, retry })
+  // A commit retries the same coordinator, also one that has stopped. The consumer looks for the new
+  // one only when it restarts after the last retry.
+  const consumer = kafka.consumer({
+    groupId, sessionTimeout: 6000, heartbeatInterval: 500, maxWaitTimeInMs: 200, retry: { ...retry, retries: 3 },
+  })
   consumer.on(consumer.events.GROUP_JOIN, () => printLine('A'))
   consumer.on(consumer.events.CRASH, ({ payload }) => printLine('E ' + payload.error))
   process.stdin.resume()

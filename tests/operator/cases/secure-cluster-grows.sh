@@ -17,7 +17,7 @@ eventually 0 registered corelog schema register orders-value order.avsc
 
 echo secret >password
 expect 0 'created user shop' corelog user create shop --password-file password
-expect 2 'user shop exists' corelog user create shop --password-file order.avsc
+expect 1 'user shop exists' corelog user create shop --password-file order.avsc
 expect 0 added corelog acl create --allow shop --producer --consumer --topic orders --group g
 shop=(--user shop --user-password-file password)
 produce() { echo 7 | corelog produce orders --schema "${shop[@]}" --mechanism plain; }
