@@ -92,7 +92,8 @@ pub struct Copier {
     /// A high watermark of the source, and when it was read. A mirror of a busy source never
     /// reaches the newest one, so its lag in time is measured with this one.
     target: Option<(i64, i64)>,
-    /// Whether an earlier leader may have copied records.
+    /// Whether progress was stored before this leader was elected. An earlier leader may then have
+    /// copied records from the source.
     has_copied_before: bool,
     progress: Progress,
 }
@@ -137,8 +138,8 @@ impl Copier {
         Self { progress, has_copied_before: progress.source_end.is_some(), ..Self::default() }
     }
 
-    /// Whether any replica may have records. They keep those that have the source's leader epochs,
-    /// also if the leader's log is empty after an unclean election.
+    /// Whether any replica may have records, even if this leader has none. A returning follower
+    /// keeps its records if the leader has meanwhile copied the same offsets and leader epochs.
     fn may_have_records(&self, local: &LocalLog) -> bool {
         !local.is_empty
             || self.has_copied_before
@@ -260,7 +261,8 @@ impl Copier {
         let is_late = self.may_have_records(local)
             && local.now_ms.saturating_sub(self.progress.caught_up_ms) > limit_ms;
         let is_stale = is_compacted && is_late && !mutation::on(Bug::MirrorStalenessIgnored);
-        // A later leader with an empty log must know that other replicas may have records.
+        // An unclean election can choose an empty replica. It knows that others may have records
+        // only from the stored progress, so store that before the first append or a stale stop.
         let store_progress = BatchAction::Report(MirrorEvent::Progress(self.progress));
         if is_stale && !local.is_empty && !local.has_stored_progress {
             store_progress
