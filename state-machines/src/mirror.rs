@@ -44,8 +44,6 @@ pub struct LocalLog {
     pub has_stored_progress: bool,
     /// Whether a replica that can be elected may have records beyond the log end offset.
     pub has_unmatched_replica: bool,
-    /// Whether an assigned replica is not in the ISR.
-    pub has_out_of_sync_replica: bool,
     /// The current time in milliseconds since the Unix epoch.
     pub now_ms: i64,
 }
@@ -139,11 +137,10 @@ impl Copier {
     }
 
     /// Whether any replica may have records, even if this leader has none. A returning follower
-    /// keeps its records if the leader has meanwhile copied the same offsets and leader epochs.
+    /// keeps its records if the leader has meanwhile copied the same offsets and leader epochs. The
+    /// ISR proves nothing: a broker that is unassigned and assigned again while down keeps its log.
     fn may_have_records(&self, local: &LocalLog) -> bool {
-        !local.is_empty
-            || self.has_copied_before
-            || local.is_adopted && local.has_out_of_sync_replica
+        !local.is_empty || self.has_copied_before || local.is_adopted
     }
 
     /// Requires a new [`Self::verify`].
@@ -417,6 +414,27 @@ mod tests {
         let diverged: fn(&mut LocalLog) = |it| it.stop = Some(Stop::Diverged(None));
         assert_eq!(decide(0, &[last, next], diverged), stop(None));
         assert_eq!(decide(15, &[later], diverged), stop(Some(Stop::Diverged(None))));
+    }
+
+    #[test]
+    fn an_empty_log_begins_after_a_gap_unless_it_was_adopted() {
+        for is_adopted in [false, true] {
+            let local = LocalLog {
+                is_empty: true,
+                is_adopted,
+                epoch: epoch(5),
+                has_stored_progress: true,
+                now_ms: 2 * FIRST_COPY_MS,
+                ..LocalLog::default()
+            };
+            let source = SourceLog { end: 30, epoch: epoch(2), ..SourceLog::default() };
+            let mut copier = Copier::default();
+            copier.verify(&local, source, 0, false, None).unwrap();
+            copier.on_response(&local, 0, 30, local.now_ms);
+            let stale = BatchAction::Report(MirrorEvent::Stop(Some(Stop::Stale)));
+            let expected = if is_adopted { stale } else { BatchAction::Append };
+            assert_eq!(copier.on_batch(&local, &batch(20, 2, 0), false), expected);
+        }
     }
 
     #[test]

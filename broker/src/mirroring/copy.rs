@@ -194,9 +194,6 @@ impl LedMirror {
                 .and_then(|it| it.raised_delete_retention),
             has_stored_progress: stored.is_some_and(|it| it.progress.source_end.is_some()),
             has_unmatched_replica: !self.partition.do_successors_match(),
-            has_out_of_sync_replica: image
-                .partition(id.topic, id.index)
-                .is_none_or(|it| it.in_sync.len() < it.replicas.len()),
             now_ms: self.shard.world.wall_ms(),
         }
     }

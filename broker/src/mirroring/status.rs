@@ -40,7 +40,7 @@ const fn explain(stop: Stop) -> (PartitionState, &'static str) {
         ),
         Stop::Stale => (
             PartitionState::Stale,
-            "the source was compacted while the mirror was behind for longer than delete.retention.ms, so tombstones may be missing",
+            "the source has compacted records that were not copied, and the mirror has not caught up since its adoption or within delete.retention.ms, so tombstones may be missing",
         ),
     }
 }

@@ -28,7 +28,7 @@ fn an_empty_replica_that_is_elected_uncleanly_does_not_copy_past_a_removed_tombs
 }
 
 #[test]
-fn an_empty_leader_of_an_adopted_topic_copies_only_after_the_other_replicas_are_truncated() {
+fn an_empty_leader_of_an_adopted_topic_copies_only_after_a_resync_also_if_replicas_were_moved() {
     for is_overtaken in [false, true] {
         play(COMPACTED, async move |old, new| {
             new.promote(true).await;
@@ -52,7 +52,15 @@ fn an_empty_leader_of_an_adopted_topic_copies_only_after_the_other_replicas_are_
             new.restart(&new.nodes[1..2]).await;
             new.link_to(old).await;
             new.until("a stop", |it| it.state == PartitionState::Stale).await;
+            let replicas =
+                new.admin.describe_topic("t").await.unwrap().partitions[0].replicas.clone();
+            for replicas in [vec![new.leader().await], replicas] {
+                new.admin.reassign(&[(("t".into(), 0), Some(replicas))]).await.unwrap();
+                new.world.sleep(40 * SECOND).await;
+            }
             new.restart(&new.nodes[2..]).await;
+            new.until("the same stop", |it| it.state == PartitionState::Stale).await;
+            new.alter(LinkAction::Resync(vec!["t".into()])).await;
             if !is_overtaken {
                 new.check_equal(old).await;
             }
