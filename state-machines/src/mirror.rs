@@ -137,8 +137,11 @@ impl Copier {
     }
 
     /// Whether any replica may have records, even if this leader has none. A returning follower
-    /// keeps its records if the leader has meanwhile copied the same offsets and leader epochs. The
-    /// ISR proves nothing: a broker that is unassigned and assigned again while down keeps its log.
+    /// keeps its records if the leader has meanwhile copied the same offsets and leader epochs.
+    ///
+    /// For an adopted partition, this is assumed even if all its replicas are in sync. A broker
+    /// that was removed from the replicas while it was down still has its old log, and keeps it if
+    /// it is added again before it restarts.
     fn may_have_records(&self, local: &LocalLog) -> bool {
         !local.is_empty || self.has_copied_before || local.is_adopted
     }
