@@ -220,9 +220,6 @@ pub(crate) struct DataLoss {
     /// Logs that may be missing their last records or still contain truncated ones. Other affected
     /// logs track their own loss.
     pub(crate) doubtful: BTreeSet<TopicPartition>,
-    /// Logs that lost batches. Even if those are below the log start offset by now, the producer
-    /// and transaction state lacks them.
-    pub(crate) with_gaps: BTreeSet<TopicPartition>,
 }
 
 impl DataLoss {
@@ -237,7 +234,6 @@ impl DataLoss {
         self.is_any |= has_lost_groups || !report.lost.is_empty();
         if has_lost_groups {
             self.doubtful.extend(logs);
-            self.with_gaps.extend(report.lost.iter().map(|it| it.partition));
         }
     }
 }

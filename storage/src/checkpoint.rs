@@ -112,7 +112,7 @@ pub(crate) fn encode_record(out: &mut Vec<u8>, state: &LogState, as_of: u64) {
         Lifecycle::Deleting => 2,
         Lifecycle::MovingToStray => 3,
     };
-    out.put(&[lifecycle, 0, 0, 0]);
+    out.put(&[lifecycle, u8::from(state.is_incomplete), 0, 0]);
     out.put_u64(as_of);
     out.put_i64(state.log_start);
     out.put_i64(state.end);
@@ -178,10 +178,12 @@ pub(crate) fn decode_record(from: &mut Decoder<'_>) -> Result<PartitionRecord, D
         3 => Lifecycle::MovingToStray,
         _ => return Err(DecodeError),
     };
-    fields.take(3)?;
+    let is_incomplete = fields.u8()? != 0;
+    fields.take(2)?;
     let as_of = fields.u64()?;
     let mut state = LogState::new(id, partition, -1, 0);
     state.lifecycle = lifecycle;
+    state.is_incomplete = is_incomplete;
     state.log_start = fields.i64()?;
     state.end = fields.i64()?;
     state.high_watermark = fields.i64()?;

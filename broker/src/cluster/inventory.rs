@@ -202,10 +202,8 @@ pub(crate) async fn adopt(
             {
                 tracing::info!(%partition, %end, "the replica was removed while this broker was down; deleting its log");
                 delete(shard, owner, partition).await?;
-            } else if assignment.is_none() && is_damaged(&held, directory) {
-                tracing::error!(%partition, %end, "log is not listed in the metadata; keeping it because the store is damaged");
             } else {
-                discard(shard, owner, partition, end).await?;
+                discard(shard, owner, partition, end, is_damaged(&held, directory)).await?;
             }
         }
     }
@@ -252,14 +250,16 @@ async fn disown_duplicates(
 
 /// Disposes of a log that the metadata does not list. An empty log is deleted, as is the old
 /// metadata log that a coordinator has taken over. Any other log is moved aside for an operator to
-/// inspect (R15).
+/// inspect (R15). So is every log of a damaged directory, where the files may hold more than the
+/// journal shows. A log must not stay, because it would block a later replica of its partition.
 async fn discard(
     shard: &Rc<Shard>,
     owner: ShardId,
     partition: TopicPartition,
     end: Offset,
+    is_damaged: bool,
 ) -> Result<(), ShardGone> {
-    if partition.topic == METADATA_TOPIC || end == Offset::ZERO {
+    if !is_damaged && (partition.topic == METADATA_TOPIC || end == Offset::ZERO) {
         delete(shard, owner, partition).await
     } else {
         tracing::error!(%partition, %end, "log is not listed in the metadata; moving it to .stray");

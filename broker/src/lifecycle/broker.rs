@@ -372,8 +372,13 @@ async fn open_store(context: &ShardContext, shared: &Shared) -> Result<(Store, D
             .await
             .map_err(|error| error.to_string())?;
         loss.add(&report, store.logs().iter().map(Log::partition));
-        let with_gaps = loss.with_gaps.iter().filter_map(|id| store.log(*id));
-        with_gaps.filter(|log| log.lost_ranges().is_empty()).for_each(|log| log.mark_incomplete());
+        // A missing journal group may have recorded that files were deleted. A follower reads no
+        // files, so it would join the ISR without noticing.
+        for log in loss.doubtful.iter().filter_map(|id| store.log(*id)) {
+            if let Err(error) = log.check_files().await {
+                tracing::warn!(partition = %log.partition(), %error, "cannot check the log's files");
+            }
+        }
         Ok::<_, String>((store, loss))
     };
     match directory::warn_if_slow(&context.world, &config.dir, opened).await {

@@ -185,6 +185,27 @@ pub(crate) fn put_bytes_front(
 }
 
 impl Entry<'_> {
+    /// The id of the log whose previous state the entry builds on.
+    pub(crate) const fn changed_log(&self) -> Option<u32> {
+        match *self {
+            Self::Bytes { run, .. } | Self::Extent { run, .. } => Some(run.log),
+            Self::EpochStart { log, .. }
+            | Self::Truncate { log, .. }
+            | Self::LogStart { log, .. }
+            | Self::Roll { log, .. }
+            | Self::HighWatermark { log, .. }
+            | Self::Quarantine { log, .. }
+            | Self::Swap { log, .. }
+            | Self::Cleaned { log, .. } => Some(log),
+            Self::Create { .. }
+            | Self::Adopt { .. }
+            | Self::Delete { .. }
+            | Self::Disown { .. }
+            | Self::Opened { .. }
+            | Self::CleanShutdown { .. } => None,
+        }
+    }
+
     /// Appends the entry.
     pub(crate) fn encode(&self, out: &mut impl Encode) {
         match *self {

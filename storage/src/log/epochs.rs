@@ -20,6 +20,21 @@ impl LeaderEpochCache {
             && self.0.iter().all(|&(epoch, start)| epoch >= 0 && (0..=log_end).contains(&start))
     }
 
+    /// Removes the entries that a later entry contradicts, and those that have no record below
+    /// `log_end` (recovery rule R9). The others must stay: a follower finds out by its records'
+    /// epochs whether it has diverged.
+    pub(crate) fn repair(&mut self, log_end: i64) {
+        let mut kept: Vec<(i32, i64)> = Vec::new();
+        for &(epoch, start) in self.0.iter().rev() {
+            let next = kept.last().copied().unwrap_or((i32::MAX, log_end));
+            if (0..next.0).contains(&epoch) && (0..next.1).contains(&start) {
+                kept.push((epoch, start));
+            }
+        }
+        kept.reverse();
+        self.0 = kept;
+    }
+
     /// Records that `epoch` wrote a batch at `offset` to a log that ended at `end`.
     ///
     /// A replica may have started another epoch without writing in it. That epoch is removed, so

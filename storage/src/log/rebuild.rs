@@ -226,8 +226,12 @@ impl Log {
     }
 
     /// Checks the segment files against the log state, once per log (recovery rules R13 and R14 in
-    /// `docs/internals/format.md`).
-    pub(crate) async fn check_files(&self) -> Result<(), ReadError> {
+    /// `docs/internals/format.md`). The first read from the disk does this too.
+    ///
+    /// # Errors
+    /// Fails if the log was deleted or the disk fails. A missing or short file is no error; its
+    /// offsets are marked as lost.
+    pub async fn check_files(&self) -> Result<(), ReadError> {
         if self.0.checked.replace(true) {
             return Ok(());
         }

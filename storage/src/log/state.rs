@@ -46,6 +46,9 @@ pub(crate) struct LogState {
     pub(crate) bounds: CompactionBounds,
     /// Sorted offset ranges that are lost or unreadable on this replica.
     pub(crate) quarantined: Vec<Range<i64>>,
+    /// Whether changes to the log may be missing, so that even its readable records, epochs and
+    /// producers may differ from those of other replicas. Only emptying the log clears this.
+    pub(crate) is_incomplete: bool,
     pub(crate) segments: VecDeque<SegmentState>,
     pub(crate) producers: Producers,
     pub(crate) transactions: Transactions,
@@ -165,6 +168,7 @@ impl LogState {
             cleaned: first,
             bounds: CompactionBounds::implied_by(first),
             quarantined: Vec::new(),
+            is_incomplete: false,
             segments: VecDeque::new(),
             producers: Producers::default(),
             transactions: Transactions::default(),

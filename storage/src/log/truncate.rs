@@ -238,6 +238,7 @@ impl Log {
         });
         if emptied {
             self.0.unreadable.set(false);
+            self.0.offline.set(false);
         }
         store.subtract_producers(producers_before);
         let producers_after = self.with_state(|state| state.producers.len());

@@ -38,13 +38,10 @@ impl Log {
         Ok(Some(offset(next.max(at + 1))))
     }
 
-    /// Makes [`Self::has_lost_data`] true until the log is emptied or the store is closed.
-    pub fn mark_incomplete(&self) {
-        self.0.unreadable.set(true);
-    }
-
-    /// Whether any offsets are marked as lost, or a disk read failed since the store was opened.
+    /// Whether any offsets are marked as lost, recovery missed changes to the log, or a disk read
+    /// failed since the store was opened.
     pub fn has_lost_data(&self) -> bool {
-        self.0.unreadable.get() || self.with_state(|state| !state.quarantined.is_empty())
+        self.0.unreadable.get()
+            || self.with_state(|it| it.is_incomplete || !it.quarantined.is_empty())
     }
 }

@@ -5,7 +5,7 @@ mod apply;
 mod finish;
 mod holes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::rc::Rc;
 
@@ -46,6 +46,8 @@ pub(crate) struct Replay {
     /// Each segment's flushed position as the checkpoint recorded it, before older journal groups
     /// raised that position.
     checkpoint_flushed: BTreeMap<(u32, i64), u32>,
+    /// The ids of the logs whose state is still the one from before missing journal groups.
+    before_gap: BTreeSet<u32>,
 }
 
 /// Results of replay other than the log state.
@@ -71,9 +73,17 @@ struct GroupContext {
 
 impl Replay {
     pub(crate) fn new(inner: Rc<StoreInner>, chain: Chain, cached_files: CachedRingFiles) -> Self {
-        let (as_of, outcome) = (AsOf::new(), ReplayOutcome::default());
-        let (holes, checkpoint_flushed) = (Holes::default(), BTreeMap::new());
-        Self { inner, chain, as_of, loaded: None, cached_files, outcome, holes, checkpoint_flushed }
+        Self {
+            inner,
+            chain,
+            as_of: AsOf::new(),
+            loaded: None,
+            cached_files,
+            outcome: ReplayOutcome::default(),
+            holes: Holes::default(),
+            checkpoint_flushed: BTreeMap::new(),
+            before_gap: BTreeSet::new(),
+        }
     }
 
     /// Loads the logs of a checkpoint.
@@ -236,18 +246,34 @@ impl Replay {
         report: &mut RecoveryReport,
     ) {
         self.outcome.damaged = true;
+        let is_affected =
+            |id: &u32| self.as_of.get(id).is_none_or(|it| *it < group.header.sequence);
+        self.before_gap = self.inner.by_id.borrow().keys().copied().filter(is_affected).collect();
         let mut table = Decoder(payload);
         for _ in 0..group.header.previous_count {
             let Ok(row) = TableRow::decode(&mut table) else { return };
             let Some(log) = self.log(row.log) else { continue };
-            if self.as_of.get(&row.log).is_some_and(|as_of| *as_of >= group.header.sequence) {
+            if !self.before_gap.contains(&row.log) {
                 continue;
             }
+            log.with_state_mut(|state| state.is_incomplete = true);
             let end = log.with_state(|state| state.end);
             if row.next > end {
                 self.mark_lost(&log, end, row.next, report);
                 log.with_state_mut(|state| state.end = row.next);
             }
+        }
+    }
+
+    /// Marks the log as incomplete if `entry` is its first one after missing journal groups. No
+    /// entry shows everything that those groups did: a truncation, followed by other records of the
+    /// same size, leaves no trace. A log without later entries merely has an earlier state.
+    fn note_change_after_gap(&mut self, entry: &Entry<'_>) {
+        if let Some(id) = entry.changed_log()
+            && self.before_gap.remove(&id)
+            && let Some(log) = self.log(id)
+        {
+            log.with_state_mut(|state| state.is_incomplete = true);
         }
     }
 
@@ -287,6 +313,7 @@ impl Replay {
                 }
             }
             clean |= matches!(entry, Entry::CleanShutdown { .. });
+            self.note_change_after_gap(&entry);
             self.apply(&entry, at, report);
         }
         self.inner.journal.ring.borrow_mut().rows = rows;

@@ -40,15 +40,15 @@ pub struct LogFiles {
 #[derive(Debug)]
 pub struct DetachedLog {
     state: LogState,
-    is_incomplete: bool,
     /// The files, which hold all its records.
     pub files: LogFiles,
 }
 
 impl DetachedLog {
     fn of(log: &Log) -> Self {
-        let is_incomplete = log.has_lost_data() && log.lost_ranges().is_empty();
-        Self { state: log.with_state(LogState::clone), is_incomplete, files: files_of(log) }
+        let mut state = log.with_state(LogState::clone);
+        state.is_incomplete |= log.has_lost_data() && state.quarantined.is_empty();
+        Self { state, files: files_of(log) }
     }
 }
 
@@ -326,20 +326,13 @@ impl StoreInner {
     }
 
     /// Nothing expires until the log is configured.
-    fn attach(
-        self: &Rc<Self>,
-        id: u32,
-        DetachedLog { state, is_incomplete, .. }: DetachedLog,
-    ) -> Log {
+    fn attach(self: &Rc<Self>, id: u32, DetachedLog { state, .. }: DetachedLog) -> Log {
         let (partition, producers) = (state.partition, state.producers.len());
         let log = Log::new(
             self,
             LogState { id, ..state },
             LogConfig { retention_ms: -1, ..LogConfig::default() },
         );
-        if is_incomplete {
-            log.mark_incomplete();
-        }
         self.add_producers(producers);
         self.transfers.borrow_mut().remove(&partition);
         self.deleting.borrow_mut().remove(&partition);

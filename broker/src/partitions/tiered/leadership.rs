@@ -79,8 +79,8 @@ impl Shard {
 
 /// Whether the local record at `offset` is not the one that was uploaded in the epoch `uploaded`.
 ///
-/// The batch decides, because a rebuilt epoch cache (recovery rule R9) may overstate its epoch, and
-/// the log then holds committed records that exist nowhere else.
+/// The batch decides, because an epoch cache that an older release rebuilt (recovery rule R9) may
+/// overstate its epoch, and the log then holds committed records that exist nowhere else.
 async fn has_diverged(log: &Log, offset: i64, uploaded: LeaderEpoch, cached: LeaderEpoch) -> bool {
     let limit = ReadLimit { max_bytes: 1, end: Offset::MAX, at_least_one: true };
     let Ok(read) = log.read(Offset::new(offset).unwrap_or_default(), limit).await else {

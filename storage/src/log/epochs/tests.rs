@@ -24,6 +24,13 @@ fn epoch_ends_at_start_of_next_epoch() {
 }
 
 #[test]
+fn repair_keeps_the_epochs_of_the_records() {
+    let mut it = LeaderEpochCache::from_pairs(vec![(1, 0), (2, 23), (3, 22), (4, 40)]);
+    it.repair(30);
+    assert_eq!(it.pairs(), [(1, 0), (3, 22)]);
+}
+
+#[test]
 fn empty_epoch_is_replaced() {
     let mut it = epochs();
     assert!(it.assign(8, 20));

@@ -86,10 +86,12 @@ impl Replay {
             }),
             Entry::EpochStart { log, epoch, start } => self.update_state(log, at, |state| {
                 state.epoch = state.epoch.max(epoch);
-                state.epochs.assign(epoch, start);
+                // The log is longer only if a missing journal group had truncated it. The records
+                // that this left behind are not from the new epoch.
+                state.epochs.assign(epoch, start.max(state.end));
             }),
             Entry::Truncate { log, to, emptied, kept } => {
-                self.truncate(log, at, (to, emptied), kept);
+                self.truncate(log, at, (to, emptied), kept, report);
             }
             Entry::Opened { .. } | Entry::CleanShutdown { .. } => {}
             Entry::LogStart { log, to } => self.update_state(log, at, |state| {
@@ -232,7 +234,14 @@ impl Replay {
     /// Replays a `Truncate` journal entry. The log was fully flushed at that point, so everything
     /// replayed into memory so far is either in a segment or discarded. This holds even if the
     /// checkpoint already reflects the truncation.
-    fn truncate(&mut self, id: u32, at: GroupContext, (to, emptied): (i64, bool), kept: &[u8]) {
+    fn truncate(
+        &mut self,
+        id: u32,
+        at: GroupContext,
+        (to, emptied): (i64, bool),
+        kept: &[u8],
+        report: &mut RecoveryReport,
+    ) {
         let Some(log) = self.log(id) else { return };
         self.forget_replayed_data(&log, to);
         if self.is_reflected(id, at) {
@@ -258,7 +267,14 @@ impl Replay {
                 }
             },
         };
+        // Missing journal groups may have added the segments that hold the offsets up to `to`.
+        let (end, is_kept_known) = log.with_state(|state| {
+            (state.end, kept.as_ref().is_some_and(|it| state.segment(it.base).is_some()))
+        });
         let removed = truncate_state(&log, (to, emptied), kept.clone(), at);
+        if self.outcome.damaged && !emptied && !is_kept_known && end < to {
+            self.mark_lost(&log, end, to, report);
+        }
         let names = removed.iter().map(SegmentState::name).collect();
         self.outcome.obsolete.push((log.clone(), names));
         self.outcome.shorter.extend(kept.map(|kept| (log, kept)));

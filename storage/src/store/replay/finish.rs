@@ -83,9 +83,8 @@ impl Replay {
         log.with_state_mut(|state| {
             if !state.epochs.is_consistent(state.end) {
                 report.count_rule(RecoveryRule::R9);
-                let rebuilt = crate::log::epochs::LeaderEpochCache::default();
-                state.epochs = rebuilt;
-                state.epochs.assign(state.epoch, state.log_start);
+                state.epochs.repair(state.end);
+                state.epochs.assign(state.epoch, state.end);
             }
             if state.high_watermark > state.end {
                 report.count_rule(RecoveryRule::R11);

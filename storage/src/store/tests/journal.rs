@@ -430,6 +430,105 @@ fn r4_roll_after_missing_groups_reveals_the_lost_offsets() {
     crash_scenario(write, |disk| damage_groups(disk, 4..6), check);
 }
 
+/// The missing groups either append two records or remove two. A leader epoch starts after them.
+#[test]
+fn r9_records_keep_their_leader_epoch_after_missing_groups() {
+    for (is_truncated, missing) in [(false, 7..10), (true, 7..9)] {
+        let write = async |world: World| {
+            let (store, _) = open(&world).await;
+            let (log, other) = (create(&store, 0).await, create(&store, 1).await);
+            for _ in 0..4 {
+                append(&store, &log, 100).await;
+            }
+            if is_truncated {
+                log.truncate(Offset::new(2).unwrap()).await.unwrap();
+            } else {
+                append(&store, &log, 100).await;
+                append(&store, &log, 100).await;
+            }
+            append(&store, &other, 100).await;
+            store.durable(log.start_epoch(LeaderEpoch::new(7).unwrap()).unwrap()).await.unwrap();
+            for _ in 0..3 {
+                append(&store, &other, 100).await;
+            }
+        };
+        let check = async |world: World| {
+            let (store, _) = open(&world).await;
+            let log = store.log(partition(0)).unwrap();
+            assert_eq!(log.log_end_offset().get(), 4);
+            assert_eq!(log.latest_epochs(9), [(0, 0), (7, 4)], "{is_truncated}");
+        };
+        crash_scenario(write, |disk| damage_groups(disk, missing.clone()), check);
+    }
+}
+
+/// The missing groups replace a record by one of the same size, which later entries cannot reveal.
+#[test]
+fn r4_log_that_changed_after_missing_groups_is_incomplete_until_it_is_emptied() {
+    let write = async |world: World| {
+        let (store, _) = open(&world).await;
+        let (log, idle) = (create(&store, 0).await, create(&store, 1).await);
+        let other = create(&store, 2).await;
+        append(&store, &idle, 100).await;
+        append(&store, &log, 100).await;
+        log.truncate(Offset::ZERO).await.unwrap();
+        for log in [&log, &other, &log, &log, &log] {
+            append(&store, log, 100).await;
+        }
+    };
+    let check = async |world: World| {
+        for is_emptied in [false, false, true] {
+            let (store, _) = open(&world).await;
+            let log = store.log(partition(0)).unwrap();
+            assert_eq!((log.has_lost_data(), log.lost_ranges()), (true, vec![]));
+            assert!(!store.log(partition(1)).unwrap().has_lost_data());
+            if is_emptied {
+                log.start_at(Offset::ZERO).await.unwrap();
+                assert!(!log.has_lost_data());
+            }
+            store.close().await.unwrap();
+        }
+        assert!(!open(&world).await.0.log(partition(0)).unwrap().has_lost_data());
+    };
+    crash_scenario(write, |disk| damage_groups(disk, 6..9), check);
+}
+
+#[test]
+fn r4_truncation_in_a_missing_segment_reveals_the_lost_offsets() {
+    let write = async |world: World| {
+        let (store, _) = open(&world).await;
+        let (log, other) = (create(&store, 0).await, create(&store, 1).await);
+        append(&store, &log, 100).await;
+        log.roll(&store.0, 1, 0);
+        for log in [&log, &log, &log, &other, &other] {
+            append(&store, log, 100).await;
+        }
+        log.truncate(Offset::new(3).unwrap()).await.unwrap();
+        for _ in 0..3 {
+            append(&store, &other, 100).await;
+        }
+    };
+    let check = async |world: World| {
+        let (store, _) = open(&world).await;
+        assert_eq!(read_all(&store.log(partition(0)).unwrap()).await, (1, vec![(1, 3)]));
+    };
+    crash_scenario(write, |disk| damage_groups(disk, 4..8), check);
+}
+
+#[test]
+fn r12_emptied_log_is_online_again() {
+    Sim::new(1)
+        .run(async |world| {
+            let (store, _) = open(&world).await;
+            let log = create(&store, 0).await;
+            log.set_offline();
+            log.start_at(Offset::new(20).unwrap()).await.unwrap();
+            append(&store, &log, 100).await;
+            assert_eq!(log.log_end_offset().get(), 21);
+        })
+        .unwrap();
+}
+
 #[test]
 fn r4_missing_truncation_keeps_the_index_regions_below_it() {
     let write = async |world: World| {
