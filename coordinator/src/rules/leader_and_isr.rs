@@ -114,6 +114,9 @@ impl Draft<'_> {
         let before = partition.to_record(id.topic, id.index);
         let mut after = before.clone();
         change(&mut after);
+        // A leader adds only replicas that have all committed records to the ISR. If that completes
+        // a reassignment, such a replica can be elected in the same record.
+        let in_sync = if before.leader.is_some() { after.in_sync.clone() } else { Vec::new() };
         let disk = |broker| self.image.replica_disk_state(broker, id);
         reconcile(&mut after, |broker| self.replica_state(broker, id), disk, policy);
         if after == before {
@@ -144,7 +147,8 @@ impl Draft<'_> {
             after.eligible.iter().all(|broker| !after.in_sync.contains(broker)),
             "eligible leader replicas must be outside the ISR (KIP-966): {after:?}"
         );
-        let is_clean = |it| before.in_sync.contains(&it) || before.eligible.contains(&it);
+        let is_clean =
+            |it| [&before.in_sync, &before.eligible, &in_sync].iter().any(|all| all.contains(&it));
         if !after.leader.is_none_or(is_clean) {
             self.require_snapshot(id);
         }

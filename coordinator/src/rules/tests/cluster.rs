@@ -1,6 +1,8 @@
 //! Tests leader and ISR changes as brokers register, fail, shut down and are replaced.
 
 use metadata::config::topic_key;
+use metadata::remote::TieringCommand;
+use metadata::remote::ownership::StoreClaim;
 use protocol::{LeaderEpoch, PartitionIndex};
 
 use super::*;
@@ -647,6 +649,30 @@ fn cancelling_a_reassignment_keeps_the_last_eligible_replica() {
     for target in [None, Some(&[1, 4][..])] {
         assert_eq!(expect_error(cluster.reassign(target)).0, ErrorCode::InvalidReplicaAssignment);
     }
+}
+
+#[test]
+fn only_an_unclean_leader_of_a_compacted_partition_waits_for_the_object_store() {
+    let mut cluster = Cluster::with(3, &[1, 2], "1");
+    cluster.alter(topic("t"), &[(OperationKind::Set, "cleanup.policy", Some("compact"))]).unwrap();
+    let claim = StoreClaim {
+        sequence: 1,
+        nonce: 1,
+        claimed_ms: 0,
+        interval_ms: 1,
+        generation: 0,
+        is_detached: false,
+    };
+    cluster.run(Command::Tiering(TieringCommand::Claim(None, claim)));
+    cluster.reassign(Some(&[3, 2])).unwrap();
+    cluster.alter_isr(cluster.request(&[1, 2, 3])).unwrap();
+    assert_eq!(cluster.summary(), "3@1 [2 3] ()");
+    assert_eq!(cluster.image.pending_recoveries().count(), 0);
+
+    cluster.alter_isr(cluster.request(&[3])).unwrap();
+    cluster.set(3, BrokerState::Fenced);
+    cluster.elect(Election::Unclean).unwrap();
+    assert_eq!(cluster.image.pending_recoveries().count(), 1);
 }
 
 #[test]
