@@ -337,6 +337,29 @@ mod tests {
     }
 
     #[test]
+    fn a_table_survives_the_loss_of_the_entries_while_its_hint_is_outdated() {
+        play(async |rig| {
+            let (id, entry) =
+                tables::by_name(rig.log.read().await.unwrap()).remove(APPENDS).unwrap();
+            or(rig.site.world.sleep(5 * SECOND), rig.write_forever()).await;
+            rig.check().await;
+            let (records, ends) = rig.records(APPENDS).await;
+            SERVICES.into_iter().for_each(|it| rig.site.machines.sim.end_process(it));
+            let (directory, swept) = (tables::directory(id), entry.metadata.unwrap());
+            rig.objects.with_objects(|all| {
+                all.remove(&format!("{directory}/metadata/{swept}.metadata.json"));
+                all.insert(format!("{directory}/metadata/version-hint.text"), swept.into())
+                    .unwrap();
+            });
+            rig.site.admin.delete_records(APPENDS, 0, None).await.unwrap();
+            rig.site.admin.delete_topic(tables::TOPIC).await.unwrap();
+            rig.site.world.sleep(5 * SECOND).await;
+            rig.start_service(SERVICES[0]);
+            assert_eq!(rig.settled(APPENDS, &ends).await, records);
+        });
+    }
+
+    #[test]
     fn a_commit_in_progress_fails_once_the_entry_has_changed() {
         play(async |rig| {
             let steps = async {

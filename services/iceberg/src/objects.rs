@@ -63,6 +63,11 @@ impl FileName {
         })
     }
 
+    /// The order in which metadata files were written.
+    pub(crate) const fn order(self) -> (u64, u64) {
+        (self.epoch(), self.number)
+    }
+
     pub(crate) const fn epoch(self) -> u64 {
         (self.uuid.as_u128() >> 96) as u64
     }
@@ -188,6 +193,19 @@ impl Objects {
                 Ok(FileName::parse(FileKind::Metadata, String::from_utf8_lossy(&bytes?).trim()))
             }
         }
+    }
+
+    /// Returns the metadata file that was written last. It may not have been committed, but it
+    /// continues from the last commit, and no sweep has deleted a file that it needs.
+    pub(crate) async fn newest_metadata(&self) -> Result<Option<FileName>> {
+        let mut newest = None;
+        self.reader()
+            .for_each(&format!("{}/metadata", self.directory), |it| {
+                let name = FileName::of_path(&it.key).filter(|it| it.kind == FileKind::Metadata);
+                newest = newest.into_iter().chain(name).max_by_key(|it: &FileName| it.order());
+            })
+            .await?;
+        Ok(newest)
     }
 
     pub(crate) async fn write_hint(&self, name: FileName) -> Result<()> {

@@ -120,7 +120,13 @@ impl Table {
         objects.epoch = entry.epoch;
         let current = metadata_name(&entry);
         let metadata = match current {
-            Some(name) => objects.decode(name, TableMetadata::decode).await?,
+            Some(name) => match objects.decode(name, TableMetadata::decode).await {
+                Err(error @ Error::Missing(_)) if current == hint => {
+                    skip_outdated_hint(writer, id, &objects, &entry).await?;
+                    return Err(error);
+                }
+                metadata => metadata?,
+            },
             None => {
                 let starts = admin.topic_offsets(&view, OffsetQuery::Earliest).await;
                 let mut partitions = Vec::new();
@@ -370,11 +376,10 @@ impl Table {
 /// A hint is written only after its commit. If it is ahead, `_iceberg` has lost that commit, and
 /// going on from the entry would delete rows that the topic may no longer have.
 fn rolled_forward(entry: &TableEntry, hint: Option<FileName>) -> Option<TableEntry> {
-    let order = |it: FileName| (it.epoch(), it.number);
     let dropped = if entry.phase == Phase::Dropping { entry.epoch } else { entry.dropped_epoch };
     let hint = hint.filter(|it| {
         it.epoch() > dropped
-            && Some(order(*it)) > metadata_name(entry).map(order)
+            && Some(it.order()) > metadata_name(entry).map(FileName::order)
             && !mutation::on(Bug::TableHintIgnored)
     })?;
     tracing::warn!(topic = entry.topic, %hint, "_iceberg has lost commits of a table; continuing from its version hint");
@@ -385,6 +390,22 @@ fn rolled_forward(entry: &TableEntry, hint: Option<FileName>) -> Option<TableEnt
         totals: Default::default(),
         ..entry.clone()
     })
+}
+
+/// Points `entry`, whose metadata file is missing, to a newer file if there is one.
+///
+/// A delayed write can replace the hint with one whose file a sweep has deleted. If `_iceberg` is
+/// lost before the next commit or sweep corrects the hint, only a listing finds the table.
+async fn skip_outdated_hint(
+    writer: &Writer,
+    id: TopicId,
+    objects: &Objects,
+    entry: &TableEntry,
+) -> Result<()> {
+    if let Some(next) = rolled_forward(entry, objects.newest_metadata().await?) {
+        writer.log.update(id, |it| (it == Some(entry)).then(|| next.clone())).await?;
+    }
+    Ok(())
 }
 
 /// Returns `known`, or a new entry, with `name` as its topic. A different earlier name is added to
