@@ -133,6 +133,15 @@ pub struct GroupOffset {
     pub may_be_removed: bool,
 }
 
+impl GroupOffset {
+    /// Whether the group's coordinator may return `found`.
+    pub fn permits(&self, found: Option<i64>) -> bool {
+        found == self.acknowledged
+            || self.unknown.contains(&found)
+            || self.may_be_removed && found.is_none()
+    }
+}
+
 /// The writes, reads and permitted removals of one run.
 #[derive(Debug, Default)]
 pub struct Model {
@@ -178,8 +187,7 @@ impl Model {
     /// Notes a group's committed offset, as fetched while no request of the group was in flight.
     pub fn observe_group(&mut self, group: &str, found: Option<i64>) {
         let wanted = self.groups.entry(group.to_owned()).or_default();
-        let is_removed = wanted.may_be_removed && found.is_none();
-        if found != wanted.acknowledged && !wanted.unknown.contains(&found) && !is_removed {
+        if !wanted.permits(found) {
             self.findings
                 .add(Class::WrongGroupOffset, || format!("{group} has {found:?}, not {wanted:?}"));
         }

@@ -33,6 +33,8 @@ const EXCESSIVE_BYTES: usize = 4_000;
 /// This many responses about a large group do not fit into the buffers of a connection.
 const PIPELINED: usize = 40;
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// For this long, a broker may not know that a group has moved to another coordinator.
+const FORMER_COORDINATOR_MAX: Duration = Duration::from_millis(1_500);
 
 const OFFSETS_FULL: &str = "a commit exceeds group-offsets-bytes";
 const SHARD_FULL: &str = "a commit exceeds group-memory-bytes";
@@ -248,7 +250,16 @@ impl Group<'_> {
         for index in (0..PARTITIONS).filter(|_| body.error_code == ErrorCode::None) {
             let mut found = body.topics.iter().flat_map(|it| &it.partitions);
             let found = found.find(|it| it.partition_index == index);
-            self.load.model().observe_group(&self.name, found.map(|it| it.committed_offset));
+            let found = found.map(|it| it.committed_offset);
+            if !self.load.model().groups.entry(self.name.clone()).or_default().permits(found) {
+                // Only a former coordinator may return this, and it must soon refuse to respond.
+                self.cluster.world().sleep(FORMER_COORDINATOR_MAX).await;
+                let again = connection.call(&request, 7, TIMEOUT).await?;
+                if again.decode::<OffsetFetchResponse<'_>>()?.error_code != ErrorCode::None {
+                    return Ok(());
+                }
+            }
+            self.load.model().observe_group(&self.name, found);
         }
         Ok(())
     }
