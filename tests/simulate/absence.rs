@@ -331,6 +331,39 @@ fn leader_stops_reporting_its_end_offset_before_it_is_replaced() {
     }
 }
 
+/// The broker finds the damage while it is eligible and cannot report it. After the outage, the
+/// report races with the metadata that makes the broker a follower.
+#[test]
+fn eligible_replica_that_empties_its_damaged_log_is_not_elected() {
+    for outage in (1..=8).map(|it| it * Duration::from_millis(700)) {
+        run_scenario(1, async |fixture| {
+            let two = [ConfigChange::Set("min.insync.replicas".into(), "2".into())];
+            fixture.reassign(0, &[3]).await;
+            fixture.reassign(0, &[3, 1]).await;
+            fixture.admin().alter_configs(TOPIC, &two).await.expect("the setting is valid");
+            fixture.write(0, 200).await;
+            let (damaged, other) = (ABSENT_BROKER.machine(), ClusterNode::broker(1).machine());
+            fixture.sim.isolate(damaged, true);
+            fixture.until(0, |it| it.leader == Some(1) && it.in_sync == [1]).await;
+            let disk = fixture.sim.disk(damaged);
+            for file in
+                disk.files().iter().filter(|it| it.extension().is_some_and(|it| it == "log"))
+            {
+                disk.flip(file, 100, 1).expect("it is there");
+            }
+            fixture.world.sleep(outage).await;
+            fixture.sim.net().heal();
+            fixture.sim.net().set_cut(damaged, other, true);
+            fixture.world.sleep(SLOW).await;
+            fixture.sim.end_process(other);
+            fixture.sim.net().heal();
+            fixture.until(0, |it| it.leader != Some(1)).await;
+            fixture.world.sleep(SLOW).await;
+            fixture.until(0, |it| it.leader.is_none()).await;
+        });
+    }
+}
+
 #[test]
 fn last_in_sync_replica_stops_serving_when_an_eligible_one_can_replace_it() {
     run_scenario(1, async |fixture| {

@@ -402,7 +402,9 @@ impl Shard {
             Some(leader) => {
                 self.resign(topic, id);
                 let is_in_sync = assignment.in_sync.contains(&own_id);
-                self.follow(log, (leader, assignment.leader_epoch), &config, is_in_sync);
+                let is_eligible = assignment.eligible.contains(&own_id);
+                let leader = (leader, assignment.leader_epoch);
+                self.follow(log, leader, &config, is_in_sync, is_eligible);
             }
             None => {
                 self.resign(topic, id);

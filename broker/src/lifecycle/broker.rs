@@ -375,7 +375,7 @@ async fn open_store(context: &ShardContext, shared: &Shared) -> Result<(Store, D
         // A missing journal group may have recorded that files were deleted. A follower reads no
         // files, so it would join the ISR without noticing.
         for log in loss.doubtful.iter().filter_map(|id| store.log(*id)) {
-            if let Err(error) = log.check_files().await {
+            if let Err(error) = log.check_file_lengths().await {
                 tracing::warn!(partition = %log.partition(), %error, "cannot check the log's files");
             }
         }

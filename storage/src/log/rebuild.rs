@@ -226,15 +226,24 @@ impl Log {
     }
 
     /// Checks the segment files against the log state, once per log (recovery rules R13 and R14 in
-    /// `docs/internals/format.md`). The first read from the disk does this too.
-    ///
-    /// # Errors
-    /// Fails if the log was deleted or the disk fails. A missing or short file is no error; its
-    /// offsets are marked as lost.
-    pub async fn check_files(&self) -> Result<(), ReadError> {
+    /// `docs/internals/format.md`).
+    pub(crate) async fn check_files(&self) -> Result<(), ReadError> {
         if self.0.checked.replace(true) {
             return Ok(());
         }
+        let store = self.0.store.upgrade().ok_or(ReadError::Deleted)?;
+        let _directory = self.use_directory().ok_or(ReadError::Deleted)?;
+        self.check_file_lengths().await?;
+        let _held = self.lock_files(&store).await.map_err(io_error)?;
+        store.sweep_partition(self).await.map_err(io_error)
+    }
+
+    /// Marks the offsets of missing or short segment files as lost (recovery rule R13). It changes
+    /// no segment, so it is safe even if another shard turns out to own the partition.
+    ///
+    /// # Errors
+    /// Fails if the log was deleted or the disk fails.
+    pub async fn check_file_lengths(&self) -> Result<(), ReadError> {
         let store = self.0.store.upgrade().ok_or(ReadError::Deleted)?;
         let _directory = self.use_directory().ok_or(ReadError::Deleted)?;
         let segments: Vec<(i64, u32, Range<i64>)> = self.with_state(|state| {
@@ -253,8 +262,7 @@ impl Log {
                 self.mark_lost(&store, lost, RecoveryRule::R13);
             }
         }
-        let _held = self.lock_files(&store).await.map_err(io_error)?;
-        store.sweep_partition(self).await.map_err(io_error)
+        Ok(())
     }
 
     /// The offsets of a segment that lie beyond a file length of `length`.

@@ -166,19 +166,23 @@ impl StoreInner {
                 return;
             }
         }
-        // The journal still lists the log as being deleted, so the next start repeats the removal.
-        if self.rejects_writes() {
-            return;
-        }
-        // After this journal entry, recovery never touches the partition directory again: the
-        // directory may then belong to another log, possibly on another shard.
+        // After a `Disown` entry, recovery never touches the partition directory again: it may then
+        // belong to another log, possibly on another shard. The entry goes into two journal groups,
+        // so that one damaged group cannot make recovery delete that log.
         let shard = u32::from(self.config.shard.0);
-        let removed = self.queue_entry(&log, &Entry::Disown { log: log.id(), shard });
-        // A checkpoint that is newer than the entry must not list the log.
-        self.by_id.borrow_mut().remove(&log.id());
-        if self.durable(removed.0).await.is_ok() {
-            self.deleting.borrow_mut().remove(&log.partition());
+        for _ in 0..2 {
+            // Without the entry, the next start repeats the removal.
+            if self.rejects_writes() {
+                return;
+            }
+            let removed = self.queue_entry(&log, &Entry::Disown { log: log.id(), shard });
+            // A checkpoint that is newer than the entry must not list the log.
+            self.by_id.borrow_mut().remove(&log.id());
+            if self.durable(removed.0).await.is_err() {
+                return;
+            }
         }
+        self.deleting.borrow_mut().remove(&log.partition());
     }
 
     /// Waits until no task changes the files of a deleted or detached log, and lets none start.

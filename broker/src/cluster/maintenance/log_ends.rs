@@ -100,7 +100,7 @@ fn log_ends(shard: &Shard, only_internal: bool) -> Vec<LogEnd> {
             start: if reports_start { log.log_start_offset().get() } else { 0 },
             end: if is_usable { log.log_end_offset().get() } else { 0 },
             is_intact: is_usable
-                && log.lost_ranges().is_empty()
+                && !log.has_lost_data()
                 && !shard.loss.doubtful.contains(&log.partition()),
         }
     });

@@ -66,14 +66,15 @@ pub(super) struct Fetcher {
 
 impl Shard {
     /// Starts replicating a partition from `leader` in `epoch`. A log that lost records is emptied
-    /// and replicated again, unless this broker is in the ISR: the loss must then be reported to
-    /// the controller first (`scrub.rs`).
+    /// and replicated again, unless this broker is in the ISR or eligible (KIP-966): it could
+    /// be elected, so the loss must be reported to the controller first (`scrub.rs`).
     pub(crate) fn follow(
         self: &Rc<Self>,
         log: Log,
         (leader, epoch): (BrokerId, LeaderEpoch),
         config: &TopicConfig,
         is_in_sync: bool,
+        is_eligible: bool,
     ) {
         let id = log.partition();
         log.configure(settings::log_config(config));
@@ -89,7 +90,7 @@ impl Shard {
                 return;
             }
         }
-        let must_restart = log.has_lost_data() && !is_in_sync;
+        let must_restart = log.has_lost_data() && !is_in_sync && !is_eligible;
         self.unfollow(id);
         let fetcher = self.fetcher(leader);
         let image = self.view.image();

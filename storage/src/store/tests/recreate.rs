@@ -22,6 +22,32 @@ async fn until_removed(world: &World, store: &Store) {
 }
 
 #[test]
+fn partition_recreated_on_another_shard_survives_any_damaged_group_of_the_first() {
+    for block in 1..10 {
+        let write = async |world: World| {
+            let (first, second) = (open(&world).await.0, open_second(&world).await);
+            let other = create(&first, 1).await;
+            create(&first, 0).await;
+            first.begin_delete(partition(0)).unwrap();
+            until_removed(&world, &first).await;
+            append(&second, &create(&second, 0).await, 100).await;
+            second.flush().await.unwrap();
+            for _ in 0..8 {
+                append(&first, &other, 100).await;
+            }
+        };
+        let check = async |world: World| {
+            let (first, _) = open(&world).await;
+            world.sleep(Duration::from_secs(1)).await;
+            assert!(!first.has_files_of(partition(0)), "{block}");
+            read_all(&open_second(&world).await.log(partition(0)).unwrap()).await
+        };
+        let damage = |disk: &SimDisk| disk.flip(RING, block * 4096 + 20, 3).unwrap();
+        assert_eq!(crash_scenario(write, damage, check), (1, vec![]), "{block}");
+    }
+}
+
+#[test]
 fn partition_recreated_on_another_shard_survives_restart() {
     crash_scenario(
         async |world| {

@@ -58,7 +58,8 @@ fn compact_after_a_lost_journal_group(corrupt: &str) {
             store.compact(world.wall_ms()).await.unwrap();
         }
         assert_eq!(store.rules()[RecoveryRule::R7 as usize] > 0, corrupt == "index");
-        assert!(log.cleaned_offset().get() > 8 && !log.has_lost_data());
+        assert!(log.cleaned_offset().get() > 8 && log.lost_ranges().is_empty());
+        assert!(log.has_lost_data(), "the producer state lacks the damaged batch");
         assert_eq!(offsets_with_records(&log).await, Vec::from_iter(3..14));
     })
     .expect("the simulation completes");
