@@ -258,9 +258,10 @@ impl Cluster {
         Ok(self.peer_at(&self.address_of(broker)?).await?)
     }
 
-    /// Like [`Self::peer`], for a broker that FindCoordinator named. The cached metadata may lack
-    /// that broker or have its former address, and a client without partitions never refreshes it.
-    pub(crate) async fn coordinator(&self, broker: i32) -> Result<Peer, ClientError> {
+    /// Like [`Self::peer`], for a broker that FindCoordinator or the application named. The cached
+    /// metadata may lack that broker or have its former address, and a client without partitions
+    /// never refreshes it.
+    pub(crate) async fn current_peer(&self, broker: i32) -> Result<Peer, ClientError> {
         let error = match self.peer(broker).await {
             Ok(peer) => return Ok(peer),
             Err(error) => error,

@@ -20,7 +20,7 @@ pub mod restore;
 
 pub use reconcile::{Reconciled, complete_segments, reconcile};
 
-/// How often an object is read before it counts as corrupt. A read can be corrupted in transit.
+/// How often an object must yield the same invalid bytes to count as corrupt.
 const READS_MAX: usize = 3;
 
 /// Why an object cannot be used.
@@ -87,26 +87,34 @@ pub trait ObjectReader {
     }
 
     /// Reads up to `bytes_max` bytes of an object and decodes them.
+    ///
+    /// Recovery gives up the records of a corrupt object. So invalid reads that differ from each
+    /// other, which were corrupted in transit, count as a failed request.
     async fn read<T>(
         &self,
         key: &str,
         bytes_max: u64,
         decode: impl Fn(&[u8]) -> Result<T, DecodeError>,
     ) -> Result<T, ReadError> {
-        let mut reads = 0;
+        let mut invalid = Vec::new();
         loop {
-            reads += 1;
-            match self
-                .retry(async || self.get(key, 0..bytes_max).await)
-                .await
-                .map(|bytes| decode(&bytes))
-            {
-                Ok(Ok(value)) => return Ok(value),
-                Ok(Err(_)) if reads < READS_MAX => {}
-                Ok(Err(error)) => return Err(ReadError::Corrupt(key.to_owned(), error)),
+            let bytes = match self.retry(async || self.get(key, 0..bytes_max).await).await {
                 Err(ObjectError::NotFound) => return Err(ReadError::Missing(key.to_owned())),
-                Err(error) => return Err(error.into()),
+                bytes => bytes?,
+            };
+            let error = match decode(&bytes) {
+                Ok(value) => return Ok(value),
+                Err(error) => error,
+            };
+            invalid.push(bytes);
+            if invalid.len() < READS_MAX {
+                continue;
             }
+            return Err(if invalid.iter().all(|it| *it == invalid[0]) {
+                ReadError::Corrupt(key.to_owned(), error)
+            } else {
+                ObjectError::Retriable(format!("each read of {key} returns other bytes")).into()
+            });
         }
     }
 

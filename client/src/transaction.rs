@@ -171,7 +171,7 @@ impl TransactionalId {
         let commit = async || {
             let broker =
                 self.cluster.any_peer().await?.find_group_coordinator(&member.group).await?;
-            let coordinator = self.cluster.coordinator(broker).await?;
+            let coordinator = self.cluster.current_peer(broker).await?;
             coordinator.commit_in_transaction(producer, (member, offsets)).await
         };
         self.with_retries(commit).await.map_err(offset_commit_error)
@@ -198,7 +198,7 @@ impl TransactionalId {
             };
             self.coordinator.set(Some(coordinator));
             let outcome =
-                async { attempt(&self.cluster.coordinator(coordinator).await?).await }.await;
+                async { attempt(&self.cluster.current_peer(coordinator).await?).await }.await;
             if outcome.as_ref().is_err_and(|error| !is_concurrent_transactions(error)) {
                 self.coordinator.set(None);
             }

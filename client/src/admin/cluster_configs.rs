@@ -18,7 +18,7 @@ impl Admin {
         broker: Option<i32>,
     ) -> Result<Vec<ConfigEntry>, ClientError> {
         let (peer, name) = match broker {
-            Some(id) => (self.cluster.peer(id).await?, id.to_string()),
+            Some(id) => (self.cluster.current_peer(id).await?, id.to_string()),
             None => (self.peer().await?, String::new()),
         };
         let mut entries = peer

@@ -283,7 +283,7 @@ impl Admin {
     /// Returns a connection to the group coordinator of `group`.
     pub(crate) async fn group_coordinator(&self, group: &str) -> Result<Peer, ClientError> {
         let broker = self.peer().await?.find_group_coordinator(group).await?;
-        self.cluster.coordinator(broker).await
+        self.cluster.current_peer(broker).await
     }
 
     /// Retries `attempt` until `metadata_timeout` while a group or transaction coordinator is

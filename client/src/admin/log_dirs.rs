@@ -41,7 +41,7 @@ impl Admin {
     /// # Errors
     /// The broker is unreachable, or the caller may not describe the cluster.
     pub async fn describe_log_dirs(&self, broker: i32) -> Result<Vec<LogDir>, ClientError> {
-        self.cluster.peer(broker).await?.kafka()?.describe_log_dirs().await
+        self.cluster.current_peer(broker).await?.kafka()?.describe_log_dirs().await
     }
 
     /// Starts to move a broker's replicas to its directory at `path` (AlterReplicaLogDirs). Naming
@@ -57,7 +57,12 @@ impl Admin {
         replicas: &[NamedPartition],
     ) -> Result<(), ClientError> {
         for part in replicas.chunks(1_000) {
-            self.cluster.peer(broker).await?.kafka()?.alter_replica_log_dirs(path, part).await?;
+            self.cluster
+                .current_peer(broker)
+                .await?
+                .kafka()?
+                .alter_replica_log_dirs(path, part)
+                .await?;
         }
         Ok(())
     }

@@ -199,6 +199,6 @@ impl Admin {
     /// Returns a connection to the transaction coordinator of `id`.
     async fn transaction_coordinator(&self, id: &str) -> Result<Peer, ClientError> {
         let broker = self.peer().await?.find_transaction_coordinator(id).await?;
-        self.cluster.coordinator(broker).await
+        self.cluster.current_peer(broker).await
     }
 }

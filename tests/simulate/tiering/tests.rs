@@ -379,3 +379,20 @@ fn disabling_or_deleting_a_topic_empties_the_store() {
         it.assert_complete(0).await;
     });
 }
+
+#[test]
+fn an_object_counts_as_corrupt_only_if_its_reads_agree() {
+    use client::tiering::{ObjectReader, ReadError, StoreReader};
+
+    let played = Sim::new(1).run(async |world| {
+        let objects = SimObjects::default();
+        objects.with_objects(|all| all.insert("key".into(), vec![0; 200].into()));
+        let store = runtime::ObjectStore::simulated(&objects);
+        let reader = StoreReader { world: &world, store: &store };
+        let reject = |_: &[u8]| Err::<(), _>(metadata::DecodeError::UnknownKind(0));
+        assert!(matches!(reader.read("key", 200, reject).await, Err(ReadError::Corrupt(..))));
+        objects.set_faults(ObjectFaults { corrupt: 100, ..ObjectFaults::default() });
+        assert!(matches!(reader.read("key", 200, reject).await, Err(ReadError::Request(_))));
+    });
+    played.unwrap();
+}
