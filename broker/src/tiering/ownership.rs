@@ -272,7 +272,7 @@ async fn renew(shard: &Rc<Shard>, current: StoreClaim) -> Result<(), TieringErro
         return Ok(());
     }
     // The metadata is never more than one claim ahead of the store.
-    if published.last().is_some_and(|it| it.sequence < current.sequence) {
+    if ownership(Some(current), current.generation, &published) == Ownership::Unpublished {
         publish(shard, &current).await?;
     }
     let next = next_claim(shard, Some(current));

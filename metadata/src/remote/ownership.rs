@@ -102,9 +102,15 @@ pub fn ownership(
         let is_foreign = generation == 0 && newest.is_some_and(|it| !it.is_first_of(0));
         return if is_foreign { Ownership::Foreign } else { Ownership::Unclaimed(newest.copied()) };
     };
-    match newest {
+    let is_own = |it: &StoreClaim| (it.sequence, it.nonce) == (claim.sequence, claim.nonce);
+    // Another broker of this cluster may have attempted a first claim with a higher sequence
+    // number, whose write was delayed.
+    let is_late = |it: &&StoreClaim| {
+        it.is_first_of(generation) && it.sequence >= claim.sequence && !is_own(it)
+    };
+    match published.iter().filter(|it| !is_late(it)).max() {
         _ if claim.is_detached => Ownership::Detached,
-        Some(it) if (it.sequence, it.nonce) == (claim.sequence, claim.nonce) => Ownership::Owned,
+        Some(it) if is_own(it) => Ownership::Owned,
         // Of two claims with the same sequence number, the one with the higher nonce wins.
         Some(it) if it.sequence >= claim.sequence => Ownership::Foreign,
         Some(it) if it.sequence == claim.sequence - 1 => Ownership::Unpublished,

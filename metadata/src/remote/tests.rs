@@ -215,6 +215,10 @@ fn only_the_cluster_with_the_newest_claim_owns_the_store() {
     );
     let recovered = StoreClaim { generation: 3, ..claim(7, 3) };
     assert_eq!(ownership(Some(claim(2, 1)), 3, &both), Ownership::Unclaimed(Some(both[1])));
+    let late = claim(8, 3);
+    assert_eq!(ownership(Some(recovered), 3, &[recovered, late]), Ownership::Owned);
+    let renewed = StoreClaim { generation: 3, ..claim(8, 80) };
+    assert_eq!(ownership(Some(renewed), 3, &[recovered, late]), Ownership::Unpublished);
     assert_eq!([own(&[recovered]), ownership(None, 0, &both)], [Ownership::Foreign; 2]);
     assert_eq!(
         ownership(Some(StoreClaim { is_detached: true, ..recovered }), 3, &[]),
