@@ -216,7 +216,11 @@ impl Copier {
         let Some(source) = &mut self.source else { return };
         (source.start, source.end) = (source.start.max(start), source.end.max(end));
         (self.progress.source_end, self.progress.contact_ms) = (Some(source.end), sent_ms);
-        if source.end > local.end && !self.may_have_records(local) {
+        // An empty mirror that had just caught up makes no first copy, and gets no extra time.
+        let is_current = self.progress.caught_up_end.is_some()
+            && sent_ms.saturating_sub(self.progress.caught_up_ms)
+                < source.delete_retention_ms.min(FIRST_COPY_MS);
+        if source.end > local.end && !is_current && !self.may_have_records(local) {
             (self.progress.caught_up_ms, self.progress.caught_up_end) = (sent_ms, None);
         }
     }
@@ -438,6 +442,21 @@ mod tests {
             let expected = if is_adopted { stale } else { BatchAction::Append };
             assert_eq!(copier.on_batch(&local, &batch(20, 2, 0), false), expected);
         }
+    }
+
+    #[test]
+    fn a_mirror_that_had_caught_up_while_empty_gets_no_time_for_a_first_copy() {
+        let empty = LocalLog { is_empty: true, epoch: epoch(5), ..LocalLog::default() };
+        let source = SourceLog { epoch: epoch(2), delete_retention_ms: 100, ..Default::default() };
+        let mut copier = Copier::default();
+        copier.verify(&empty, source, 0, false, None).unwrap();
+        assert_eq!(copier.progress(0).caught_up_end, Some(0));
+        copier.on_response(&empty, 0, 1, 10);
+        let later =
+            LocalLog { end: 1, is_empty: false, has_stored_progress: true, now_ms: 200, ..empty };
+        copier.on_response(&later, 0, 30, 200);
+        let stale = BatchAction::Report(MirrorEvent::Stop(Some(Stop::Stale)));
+        assert_eq!(copier.on_batch(&later, &batch(20, 2, 0), false), stale);
     }
 
     #[test]
