@@ -14,7 +14,7 @@ use crate::error::{Error, Result};
 const HINT: &str = "metadata/version-hint.text";
 const HINT_BYTES_MAX: u64 = 100;
 /// How often a file is read before it counts as corrupt. A read can be corrupted in transit.
-const READS_MAX: usize = 4;
+const READS_MAX: usize = 6;
 pub(crate) const LISTED_MAX: usize = 500_000;
 const METADATA_BYTES_MAX: u64 = 64 << 20;
 
@@ -182,12 +182,14 @@ impl Objects {
 
     /// Returns a metadata file that was committed, though perhaps not as the latest.
     pub(crate) async fn hint(&self) -> Result<Option<FileName>> {
-        // The hint has no checksum, so two reads must agree.
-        let (key, mut previous) = (format!("{}/{HINT}", self.directory), None);
-        match self
-            .get(key, HINT_BYTES_MAX, |it| previous.replace(it.clone()).as_ref() == Some(it))
-            .await
-        {
+        // The hint has no checksum, and a wrong one would be stored in `_iceberg`. It is so short
+        // that two corrupted reads can agree, so three must.
+        let (key, mut reads) = (format!("{}/{HINT}", self.directory), Vec::new());
+        let is_confirmed = |read: &Bytes| {
+            reads.push(read.clone());
+            reads.iter().filter(|it| *it == read).count() == 3
+        };
+        match self.get(key, HINT_BYTES_MAX, is_confirmed).await {
             Err(Error::Missing(_)) => Ok(None),
             bytes => {
                 Ok(FileName::parse(FileKind::Metadata, String::from_utf8_lossy(&bytes?).trim()))
