@@ -10,7 +10,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use client::Admin;
+use client::{Admin, LogDir};
 use runtime::{TaskClass, World};
 
 use crate::health::{admin_at, eventually};
@@ -74,19 +74,21 @@ pub(crate) fn request_moves(world: &World) -> Rc<Cell<u32>> {
 
 /// Waits until all requested moves have completed.
 pub(crate) async fn until_settled(world: &World) {
+    let is_settled = |it: &LogDir| !it.is_offline && it.replicas.iter().all(|it| !it.is_future);
+    until_all(world, "the requested moves complete", is_settled).await;
+}
+
+/// Waits until no directory is offline. The balancer can make all partitions healthy before that.
+pub(crate) async fn until_online(world: &World) {
+    until_all(world, "all directories are online", |it| !it.is_offline).await;
+}
+
+async fn until_all(world: &World, what: &str, holds: impl Fn(&LogDir) -> bool) {
     let admin = Admin::new(&connect(world, false).await);
     for id in 1..=BROKERS {
-        eventually(world, "the requested moves complete", async || {
-            match admin.describe_log_dirs(id.into()).await {
-                Ok(all)
-                    if all
-                        .iter()
-                        .all(|it| !it.is_offline && it.replicas.iter().all(|it| !it.is_future)) =>
-                {
-                    Ok(())
-                }
-                other => Err((id, other)),
-            }
+        eventually(world, what, async || match admin.describe_log_dirs(id.into()).await {
+            Ok(all) if all.iter().all(&holds) => Ok(()),
+            other => Err((id, other)),
         })
         .await;
     }

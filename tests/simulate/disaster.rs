@@ -333,9 +333,14 @@ impl Schedule {
         let faults = self.objects.faults();
         self.objects.set_faults(ObjectFaults::default());
         let predicted = run(true).await;
-        // A corrupt read can look like a corrupt object, which the report would then name.
-        self.objects.set_faults(ObjectFaults { corrupt: 0, ..faults });
-        let report = run(false).await;
+        self.objects.set_faults(faults);
+        // A restore may fail for as long as the store does.
+        let heal = async {
+            self.world.sleep(crate::health::TIMEOUT / 3).await;
+            self.objects.set_faults(ObjectFaults::default());
+            std::future::pending().await
+        };
+        let report = futures_lite::future::or(run(false), heal).await;
         self.objects.set_faults(ObjectFaults::default());
         assert_eq!(predicted.partitions, report.partitions, "the dry run is wrong");
         model::check_report(&self.site, &report).await;

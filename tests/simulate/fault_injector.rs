@@ -406,8 +406,12 @@ impl FaultInjector {
         self.restore();
         let world = self.world.clone();
         let settled = if self.is_disturbed { SETTLED } else { POLL_INTERVAL };
+        let reports_offline = self.machines.reports_offline;
         let whole = async {
             world.sleep(settled).await;
+            if reports_offline {
+                crate::directories::until_online(&world).await;
+            }
             until_healthy(&world).await;
         };
         self.supervise(whole).await;
