@@ -97,13 +97,20 @@ pub(crate) enum MoveError {
     Stopped(#[from] ShardGone),
 }
 
-/// Runs an operation on the store of another shard.
+/// Runs an operation on a shard's store. It runs to its end even if the returned future is dropped:
+/// a flush that stops halfway would block all later flushes, and in the end the journal.
 async fn on_store<T: Send + 'static>(
     shard: &Rc<Shard>,
     target: ShardId,
     operation: impl AsyncFnOnce(&Store) -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, MoveError> {
-    Ok(shard.on(target, |it: Rc<Shard>| async move { operation(&it.store).await }).await??)
+    let (shard, world, (sender, receiver)) =
+        (Rc::clone(shard), &shard.world, runtime::sync::oneshot());
+    world.spawn(TaskClass::Serve, async move {
+        let done = shard.on(target, |it: Rc<Shard>| async move { operation(&it.store).await });
+        drop(sender.send(done.await));
+    });
+    Ok(receiver.await.map_err(|_stopped| ShardGone)???)
 }
 
 struct Settings {
