@@ -216,7 +216,8 @@ impl Copier {
         let Some(source) = &mut self.source else { return };
         (source.start, source.end) = (source.start.max(start), source.end.max(end));
         (self.progress.source_end, self.progress.contact_ms) = (Some(source.end), sent_ms);
-        // An empty mirror that had just caught up makes no first copy, and gets no extra time.
+        // `FIRST_COPY_MS` is for copying a backlog. A mirror that recently caught up with an empty
+        // source has none, so `delete.retention.ms` alone limits its lag.
         let is_current = self.progress.caught_up_end.is_some()
             && sent_ms.saturating_sub(self.progress.caught_up_ms)
                 < source.delete_retention_ms.min(FIRST_COPY_MS);

@@ -334,7 +334,7 @@ impl Schedule {
         self.objects.set_faults(ObjectFaults::default());
         let predicted = run(true).await;
         self.objects.set_faults(faults);
-        // A restore may fail for as long as the store does.
+        // The restore need not succeed while the store has faults, so end them before its timeout.
         let heal = async {
             self.world.sleep(crate::health::TIMEOUT / 3).await;
             self.objects.set_faults(ObjectFaults::default());

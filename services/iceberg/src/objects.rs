@@ -63,7 +63,7 @@ impl FileName {
         })
     }
 
-    /// The order in which metadata files were written.
+    /// A key that sorts metadata files from old to new: the writer's epoch, then the version.
     pub(crate) const fn order(self) -> (u64, u64) {
         (self.epoch(), self.number)
     }

@@ -392,7 +392,8 @@ fn rolled_forward(entry: &TableEntry, hint: Option<FileName>) -> Option<TableEnt
     })
 }
 
-/// Points `entry`, whose metadata file is missing, to a newer file if there is one.
+/// Updates a table's entry in `_iceberg` to the newest metadata file in the store, if that is newer
+/// than the missing file that the entry names.
 ///
 /// A delayed write can replace the hint with one whose file a sweep has deleted. If `_iceberg` is
 /// lost before the next commit or sweep corrects the hint, only a listing finds the table.

@@ -176,7 +176,7 @@ impl StoreInner {
                 return;
             }
             let removed = self.queue_entry(&log, &Entry::Disown { log: log.id(), shard });
-            // A checkpoint that is newer than the entry must not list the log.
+            // Forget the log before waiting, so that a checkpoint taken meanwhile omits it.
             self.by_id.borrow_mut().remove(&log.id());
             if self.durable(removed.0).await.is_err() {
                 return;

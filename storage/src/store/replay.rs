@@ -265,9 +265,9 @@ impl Replay {
         }
     }
 
-    /// Marks the log as incomplete if `entry` is its first one after missing journal groups. No
-    /// entry shows everything that those groups did: a truncation, followed by other records of the
-    /// same size, leaves no trace. A log without later entries merely has an earlier state.
+    /// Marks the log as incomplete if `entry` is its first one after missing journal groups. The
+    /// entry is then applied to a state that may be wrong, which recovery cannot always detect. A
+    /// log without later entries keeps a valid earlier state, and is not marked.
     fn note_change_after_gap(&mut self, entry: &Entry<'_>) {
         if let Some(id) = entry.changed_log()
             && self.before_gap.remove(&id)

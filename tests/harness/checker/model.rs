@@ -134,7 +134,7 @@ pub struct GroupOffset {
 }
 
 impl GroupOffset {
-    /// Whether the group's coordinator may return `found`.
+    /// Whether `found` is a valid result of OffsetFetch, given the commits that were sent.
     pub fn permits(&self, found: Option<i64>) -> bool {
         found == self.acknowledged
             || self.unknown.contains(&found)

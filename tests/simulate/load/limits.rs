@@ -33,7 +33,7 @@ const EXCESSIVE_BYTES: usize = 4_000;
 /// This many responses about a large group do not fit into the buffers of a connection.
 const PIPELINED: usize = 40;
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// For this long, a broker may not know that a group has moved to another coordinator.
+/// The longest time for which a broker still serves OffsetFetch after a group has moved away.
 const FORMER_COORDINATOR_MAX: Duration = Duration::from_millis(1_500);
 
 const OFFSETS_FULL: &str = "a commit exceeds group-offsets-bytes";
@@ -252,7 +252,8 @@ impl Group<'_> {
             let found = found.find(|it| it.partition_index == index);
             let found = found.map(|it| it.committed_offset);
             if !self.load.model().groups.entry(self.name.clone()).or_default().permits(found) {
-                // Only a former coordinator may return this, and it must soon refuse to respond.
+                // An outdated offset is acceptable only from a broker that has not yet learned
+                // that the group has moved. Such a broker rejects the request a little later.
                 self.cluster.world().sleep(FORMER_COORDINATOR_MAX).await;
                 let again = connection.call(&request, 7, TIMEOUT).await?;
                 if again.decode::<OffsetFetchResponse<'_>>()?.error_code != ErrorCode::None {

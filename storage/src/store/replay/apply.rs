@@ -86,8 +86,8 @@ impl Replay {
             }),
             Entry::EpochStart { log, epoch, start } => self.update_state(log, at, |state| {
                 state.epoch = state.epoch.max(epoch);
-                // The log is longer only if a missing journal group had truncated it. The records
-                // that this left behind are not from the new epoch.
+                // The log ends after `start` only if its truncation was in a missing journal group.
+                // The records that were not removed must keep their earlier leader epoch.
                 state.epochs.assign(epoch, start.max(state.end));
             }),
             Entry::Truncate { log, to, emptied, kept } => {
@@ -267,7 +267,8 @@ impl Replay {
                 }
             },
         };
-        // Missing journal groups may have added the segments that hold the offsets up to `to`.
+        // If the log ends below `to` and lacks the segment that was cut, the records in between
+        // were appended in missing journal groups. They must be marked as lost.
         let (end, is_kept_known) = log.with_state(|state| {
             (state.end, kept.as_ref().is_some_and(|it| state.segment(it.base).is_some()))
         });

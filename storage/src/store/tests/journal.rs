@@ -430,7 +430,8 @@ fn r4_roll_after_missing_groups_reveals_the_lost_offsets() {
     crash_scenario(write, |disk| damage_groups(disk, 4..6), check);
 }
 
-/// The missing groups either append two records or remove two. A leader epoch starts after them.
+/// The damaged journal groups held either two appends or a truncation by two records. The entry
+/// that starts the next leader epoch survives, so its offset differs from the recovered log end.
 #[test]
 fn r9_records_keep_their_leader_epoch_after_missing_groups() {
     for (is_truncated, missing) in [(false, 7..10), (true, 7..9)] {
@@ -462,7 +463,8 @@ fn r9_records_keep_their_leader_epoch_after_missing_groups() {
     }
 }
 
-/// The missing groups replace a record by one of the same size, which later entries cannot reveal.
+/// The damaged journal groups truncated a record and appended another of the same size. Later
+/// entries therefore fit the old record, and recovery cannot detect that it is the wrong one.
 #[test]
 fn r4_log_that_changed_after_missing_groups_is_incomplete_until_it_is_emptied() {
     let write = async |world: World| {
