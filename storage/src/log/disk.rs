@@ -251,7 +251,8 @@ impl Log {
         self.check_files().await?;
         let store = self.0.store.upgrade().ok_or(ReadError::Deleted)?;
         let mut from = from;
-        loop {
+        // If the index changes, search again: `None` would make the caller skip the segment.
+        'search: loop {
             let segment = self.with_state(|state| {
                 state.segment(base).map(|it| (it.end, it.pages, it.paged_timestamp))
             });
@@ -265,22 +266,25 @@ impl Log {
                 while low < high {
                     let middle = low + (high - low) / 2;
                     let page = self.page(&store, base, middle).await?;
-                    let Some(page) = page else { return Ok(None) };
+                    let Some(page) = page else { continue 'search };
                     if page.max_timestamp >= timestamp { high = middle } else { low = middle + 1 }
                 }
-                let Some(page) = self.page(&store, base, low).await? else { return Ok(None) };
+                let Some(page) = self.page(&store, base, low).await? else { continue };
                 let first = page.entries.first().map_or(0, |it| i64::from(it.relative));
                 from = from.max(base + first);
             }
             let Some(index_slice) = self.index_slice_at(&store, base, from).await? else {
-                return Ok(None);
+                continue;
             };
             let at = |entry: &IndexEntry| base + i64::from(entry.relative);
             let first = index_slice.entries.partition_point(|it| at(it) <= from).saturating_sub(1);
             let hit = index_slice.entries[first..].iter().find(|it| it.max_timestamp >= timestamp);
-            match hit {
-                Some(hit) => return self.regions(base, at(hit).max(from), 1).await,
-                None => from = index_slice.end_offset,
+            let Some(hit) = hit else {
+                from = index_slice.end_offset;
+                continue;
+            };
+            if let Some(regions) = self.regions(base, at(hit).max(from), 1).await? {
+                return Ok(Some(regions));
             }
         }
     }
@@ -357,23 +361,45 @@ impl Log {
             partition: partition.index.get(),
             base,
         };
-        let Some(name) = self.segment_name(base) else { return Ok(None) };
-        let truncations = self.truncations();
+        let start_of =
+            |it: &IndexEntry| (it.position.saturating_sub(it.gap), base + i64::from(it.relative));
+        let segment = self.with_state(|state| {
+            let it = state.segment(base)?;
+            Some((it.name(), it.pages, it.pending.first().map_or((it.length, it.end), start_of)))
+        });
+        let Some((name, pages, paged_end)) = segment else { return Ok(None) };
+        let (is_last, rewrites) = (number + 1 >= pages, self.rewrites());
+        let wanted = if is_last { PAGE_BYTES } else { 2 * PAGE_BYTES };
         let bytes = match store.file_of(self, name, true).await {
-            Ok(file) => file.read_at(u64::from(number) * PAGE_BYTES as u64, PAGE_BYTES).await,
+            Ok(file) => file.read_at(u64::from(number) * PAGE_BYTES as u64, wanted).await,
             Err(error) => Err(error),
         };
-        if self.segment_name(base) != Some(name) || self.truncations() != truncations {
+        if self.segment_name(base) != Some(name) || self.rewrites() != rewrites {
             return Ok(None);
         }
-        let page = match bytes {
-            Ok(bytes) => IndexPage::decode(&bytes, &identity, number),
-            Err(_) => Err(IndexPageError::Damaged),
-        };
         let length = self.with_state(|state| state.segment(base).map(|it| it.length));
         let Some(length) = length else { return Ok(None) };
-        let page = page.and_then(|page| {
-            if page.end_position > length { Err(IndexPageError::Inconsistent) } else { Ok(page) }
+        let page = bytes.map_err(|_unreadable| IndexPageError::Damaged).and_then(|bytes| {
+            let (bytes, next) = bytes.split_at(PAGE_BYTES.min(bytes.len()));
+            let page = IndexPage::decode(bytes, &identity, number)?;
+            // A rebuild moves the boundaries between pages, and only the next checkpoint records
+            // their new number. An interrupted rebuild or a restart can therefore leave valid pages
+            // with batches between them that no page lists. Lost or compacted records at a page's
+            // end may shift either the position or the offset, but not both.
+            let next = match is_last {
+                true => Some(paged_end),
+                false => IndexPage::decode(next, &identity, number + 1)
+                    .ok()
+                    .and_then(|it| it.entries.first().map(start_of)),
+            };
+            let is_adjacent = next.is_none_or(|(position, offset)| {
+                position == page.end_position || offset == page.end_offset
+            });
+            if is_adjacent && page.end_position <= length {
+                Ok(page)
+            } else {
+                Err(IndexPageError::Inconsistent)
+            }
         });
         match page {
             Ok(page) => {

@@ -228,12 +228,16 @@ impl Log {
     /// Checks the segment files against the log state, once per log (recovery rules R13 and R14 in
     /// `docs/internals/format.md`).
     pub(crate) async fn check_files(&self) -> Result<(), ReadError> {
-        if self.0.checked.replace(true) {
+        if self.0.checked.get() {
             return Ok(());
         }
         let store = self.0.store.upgrade().ok_or(ReadError::Deleted)?;
         let _directory = self.use_directory().ok_or(ReadError::Deleted)?;
-        self.check_file_lengths().await?;
+        // The flag is set afterwards, because a read that times out drops this future.
+        let lengths = self.check_file_lengths().await;
+        if self.0.checked.replace(true) || lengths.is_err() {
+            return lengths;
+        }
         let _held = self.lock_files(&store).await.map_err(io_error)?;
         store.sweep_partition(self).await.map_err(io_error)
     }

@@ -64,6 +64,9 @@ pub(crate) async fn open(
     let recovered = recover(&world, config, &manifest, &mut report).await?;
     let RecoveredStore { inner, chain, replayed, damaged } = recovered;
     start_incarnation(&inner, &chain, &report).await?;
+    if report.lost_groups.is_some() {
+        inner.abandon_deletions();
+    }
     if damaged {
         // Take a checkpoint past the damage, so that it is reported only once.
         let fenced = inner.flush_all().await;

@@ -212,12 +212,13 @@ impl Store {
             true => file.read_at(part.range.start.into(), part.range.len()).await,
             false => self.0.read_in_background(file, part.range.clone()).await,
         };
-        let bytes = block.map_err(io_error)?.to_vec();
-        if bytes.len() == part.range.len() {
-            Ok(bytes)
-        } else {
-            Err(StoreError::Io(io::ErrorKind::UnexpectedEof))
+        let mut bytes = block.map_err(io_error)?.to_vec();
+        // A file that lacks only the padding of its last block still has all its records.
+        if round_up(bytes.len() as u32) as usize != part.range.len() {
+            return Err(StoreError::Io(io::ErrorKind::UnexpectedEof));
         }
+        bytes.resize(part.range.len(), 0);
+        Ok(bytes)
     }
 
     /// Writes the result of [`Self::read_part`] to the copy.

@@ -135,6 +135,20 @@ impl StoreInner {
         }
     }
 
+    /// Forgets interrupted log deletions and leaves their files, for recovery rule R15 to set aside.
+    /// Missing journal groups may have recorded that a deletion had ended, and the files may belong
+    /// to another shard's log by now.
+    pub(crate) fn abandon_deletions(&self) {
+        let deleted: Vec<Log> =
+            self.by_id.borrow().values().filter(|log| log.is_being_deleted()).cloned().collect();
+        for log in deleted {
+            tracing::warn!(partition = %log.partition(), "the journal is damaged; leaving the files of a deleted log");
+            self.forget_memory(&log);
+            self.by_id.borrow_mut().remove(&log.id());
+        }
+        self.deleting.borrow_mut().clear();
+    }
+
     /// Resumes interrupted log deletions.
     pub(crate) fn resume_deletions(self: &Rc<Self>) {
         let deleting: Vec<Log> =

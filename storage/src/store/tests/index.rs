@@ -33,3 +33,42 @@ fn r16_index_of_another_partition_is_rebuilt() {
         disk.plant(index_file(0), &other[..4096].repeat(4)).unwrap();
     });
 }
+
+#[test]
+fn a_timestamp_lookup_that_rebuilds_the_index_finds_the_first_record() {
+    let damage = |disk: &SimDisk| disk.plant(index_file(0), &[]).unwrap();
+    crash_scenario(with_indexes, damage, async |world| {
+        let (store, _) = open(&world).await;
+        let found = store.log(partition(0)).unwrap().offset_for_time(1).await.unwrap();
+        assert_eq!(found.map(|it| it.offset), Some(Offset::ZERO));
+    });
+}
+
+#[test]
+fn a_restart_after_a_rebuild_that_changed_the_number_of_pages_hides_no_batch() {
+    for appended in [0, 200] {
+        let rebuild = async |world: World| {
+            let (store, _) = open(&world).await;
+            let log = create(&store, 0).await;
+            log.configure(LogConfig { index_interval_bytes: 12_000, ..LogConfig::default() });
+            for _ in 0..BATCHES {
+                append(&store, &log, 5000).await;
+            }
+            store.flush().await.unwrap();
+            log.configure(LogConfig::default());
+            log.rebuild_index(&store.0, 0).await.unwrap();
+        };
+        let read = async |world: World| {
+            let (store, _) = open(&world).await;
+            let log = store.log(partition(0)).unwrap();
+            for _ in 0..appended {
+                append(&store, &log, 5000).await;
+            }
+            store.flush().await.unwrap();
+            log.truncate(Offset::new(BATCHES as i64 - 50).unwrap()).await.unwrap();
+            assert_eq!(read_all(&log).await, (BATCHES - 50, vec![]));
+            assert_eq!(store.rules()[RecoveryRule::R8 as usize], 1);
+        };
+        crash_scenario(rebuild, |_disk| {}, read);
+    }
+}

@@ -22,8 +22,8 @@ async fn until_removed(world: &World, store: &Store) {
 }
 
 #[test]
-fn partition_recreated_on_another_shard_survives_any_damaged_group_of_the_first() {
-    for block in 1..10 {
+fn partition_recreated_on_another_shard_survives_damaged_groups_of_the_first() {
+    for (block, count) in (1..10).flat_map(|block| [(block, 1), (block, 2)]) {
         let write = async |world: World| {
             let (first, second) = (open(&world).await.0, open_second(&world).await);
             let other = create(&first, 1).await;
@@ -42,8 +42,10 @@ fn partition_recreated_on_another_shard_survives_any_damaged_group_of_the_first(
             assert!(!first.has_files_of(partition(0)), "{block}");
             read_all(&open_second(&world).await.log(partition(0)).unwrap()).await
         };
-        let damage = |disk: &SimDisk| disk.flip(RING, block * 4096 + 20, 3).unwrap();
-        assert_eq!(crash_scenario(write, damage, check), (1, vec![]), "{block}");
+        let damage = |disk: &SimDisk| {
+            (block..block + count).for_each(|it| disk.flip(RING, it * 4096 + 20, 3).unwrap());
+        };
+        assert_eq!(crash_scenario(write, damage, check), (1, vec![]), "{block} {count}");
     }
 }
 
