@@ -344,7 +344,10 @@ impl StoreInner {
         // Until the `Swap` journal entry is durable, recovery would use the old segments.
         self.durable(ticket.0).await.map_err(|_fenced| CompactionError::Changed)?;
         self.confirm_durable().await.map_err(|_fenced| CompactionError::Changed)?;
-        let names: Vec<SegmentName> = old.iter().map(SegmentState::name).collect();
+        // The log may have been emptied meanwhile, and a new segment may have an old one's name.
+        let _held = log.lock_files(self).await?;
+        let names = old.iter().map(SegmentState::name).filter(|it| !log.owns_segment(*it));
+        let names: Vec<SegmentName> = names.collect();
         self.remove_segment_files(log, &names).await;
         Ok(())
     }

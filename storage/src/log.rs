@@ -75,6 +75,8 @@ struct Shared {
     flushing: Cell<bool>,
     /// Whether the log's files were checked against its recovered state.
     checked: Cell<bool>,
+    /// The journal group of the last `Quarantine` entry; `u64::MAX` if the store could not write it.
+    last_loss_sequence: Cell<u64>,
     /// Whether the log's directory exists. The directory may not be durable yet.
     dir_made: Cell<bool>,
     /// The log cannot be used until an operator repairs it.
@@ -144,6 +146,7 @@ impl Log {
             dirty: Cell::new(None),
             flushing: Cell::new(false),
             checked: Cell::new(false),
+            last_loss_sequence: Cell::new(0),
             dir_made: Cell::new(false),
             offline: Cell::new(false),
             uncompactable: Cell::new(false),

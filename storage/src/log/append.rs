@@ -292,11 +292,17 @@ impl Log {
         bytes: usize,
         now_ms: i64,
     ) {
-        let append_at = self.0.tails.borrow().back().map(|tail| tail.append_at);
+        let tail = self.0.tails.borrow().back().map(|tail| (tail.base, tail.append_at));
+        let append_at = tail.map(|it| it.1);
+        // A checkpoint counts bytes that were only in the journal, which recovery may have lost.
+        let lacks_last_bytes = |active: &SegmentState| {
+            tail.filter(|it| it.0 == active.base).map_or(active.flushed, |it| it.1) < active.length
+        };
         let roll = {
             let state = self.0.state.borrow();
             match state.active() {
                 None => true,
+                Some(active) if lacks_last_bytes(active) => true,
                 Some(active)
                     if active.length == 0
                         && (0..=i64::from(i32::MAX)).contains(&(base - active.base)) =>

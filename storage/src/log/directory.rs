@@ -15,7 +15,17 @@ pub(super) struct DirectoryUse {
     is_released: Cell<bool>,
     is_detached: Cell<bool>,
     is_compaction_paused: Cell<bool>,
+    /// Counts the beginning and the end of each rewrite of an index, so it is odd during one.
     index_rebuilds: Cell<u32>,
+}
+
+/// Keeps readers away from a log's index files until it is dropped.
+pub(super) struct IndexRewrite<'a>(&'a Cell<u32>);
+
+impl Drop for IndexRewrite<'_> {
+    fn drop(&mut self) {
+        self.0.update(|it| it.wrapping_add(1));
+    }
 }
 
 /// Delays the removal of a log's directory until it is dropped.
@@ -56,8 +66,15 @@ impl Log {
         self.truncations().wrapping_add(self.0.directory.index_rebuilds.get())
     }
 
-    pub(super) fn count_index_rebuild(&self) {
+    /// The caller must hold the file lock.
+    pub(super) fn begin_index_rewrite(&self) -> IndexRewrite<'_> {
+        debug_assert!(!self.is_rewriting_index(), "the file lock excludes a second rewrite");
         self.0.directory.index_rebuilds.update(|it| it.wrapping_add(1));
+        IndexRewrite(&self.0.directory.index_rebuilds)
+    }
+
+    pub(super) fn is_rewriting_index(&self) -> bool {
+        self.0.directory.index_rebuilds.get() % 2 == 1
     }
 
     /// Permits changes to the log's files. `None` if the directory is no longer the log's.

@@ -352,6 +352,10 @@ impl Log {
         base: i64,
         number: u32,
     ) -> Result<Option<Rc<IndexPage>>, ReadError> {
+        if self.is_rewriting_index() {
+            super::rebuild::wait_for_files(store).await;
+            return Ok(None);
+        }
         if let Some(page) = store.memory.reads.page(self.0.id, base, number) {
             return Ok(Some(page));
         }
@@ -474,11 +478,15 @@ impl Log {
         }
         tracing::error!(partition = %self.partition(), first = lost.start, next = lost.end, "offsets are lost or corrupt; marking them as lost on this replica");
         store.count_rule(rule);
-        self.with_state_mut(|state| state.quarantine(lost.clone()));
-        if !store.rejects_writes() {
-            let entry = Entry::Quarantine { log: self.0.id, first: lost.start, next: lost.end };
-            store.queue_entry(self, &entry);
+        let known = self.with_state(|state| state.quarantined_at(lost.start));
+        if lost.is_empty() || known.is_some_and(|it| it.end >= lost.end) {
+            return;
         }
+        self.with_state_mut(|state| state.quarantine(lost.clone()));
+        let entry = Entry::Quarantine { log: self.0.id, first: lost.start, next: lost.end };
+        let sequence =
+            if store.rejects_writes() { u64::MAX } else { store.queue_entry(self, &entry).0 };
+        self.0.last_loss_sequence.set(sequence);
     }
 }
 

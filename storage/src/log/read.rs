@@ -224,7 +224,25 @@ impl Log {
         if let Some(outcome) = self.try_read(from, limit)? {
             return Ok(outcome);
         }
-        self.read_disk(from, limit).await
+        self.check_progress(self.read_disk(from, limit).await?, &limit)
+    }
+
+    /// Turns an empty result into an error if only lost offsets follow. The read has then started
+    /// in an offset gap just before them, and the caller would wait there or take it for the end.
+    fn check_progress(
+        &self,
+        read: ReadOutcome,
+        limit: &ReadLimit,
+    ) -> Result<ReadOutcome, ReadError> {
+        if read.bytes > 0 || !limit.at_least_one {
+            return Ok(read);
+        }
+        let (state, from) = (self.0.state.borrow(), read.next.get());
+        let lost = state.quarantined.iter().find(|it| it.end > from);
+        match lost.filter(|it| it.start.max(from) < limit.end.get().min(state.end)) {
+            Some(lost) => Err(ReadError::Lost(from..lost.end)),
+            None => Ok(read),
+        }
     }
 
     /// Like [`Log::read`], but only from memory. Returns `None` if the read needs the disk.
@@ -237,7 +255,8 @@ impl Log {
         limit: ReadLimit,
     ) -> Result<Option<ReadOutcome>, ReadError> {
         let Some((wanted, at)) = self.clip(from, &limit)? else {
-            return Ok(Some(ReadOutcome { next: from, ..ReadOutcome::default() }));
+            let empty = ReadOutcome { next: from, ..ReadOutcome::default() };
+            return self.check_progress(empty, &limit).map(Some);
         };
         let state = self.0.state.borrow();
         let segment = &state.segments[at];
@@ -253,7 +272,8 @@ impl Log {
         let Some(found) = select(&source, segment.base, &wanted, until) else { return Ok(None) };
         let slices = found.ranges.into_iter().flat_map(|range| tail.slices(range));
         let slices = slices.map(ReadBlock::from).collect();
-        Ok(Some(ReadOutcome { slices, bytes: found.bytes, next: offset(found.next) }))
+        let read = ReadOutcome { slices, bytes: found.bytes, next: offset(found.next) };
+        self.check_progress(read, &limit).map(Some)
     }
 
     /// Whether a segment begins above `from` and at or below `end`.

@@ -74,6 +74,12 @@ impl SegmentReader {
     }
 }
 
+/// Waits briefly for the task that holds a log's file lock.
+pub(super) async fn wait_for_files(store: &StoreInner) {
+    let progress = store.memory.io_progress.notified();
+    let _either = store.world.timeout(FLUSH_WAIT_TIMEOUT, progress).await;
+}
+
 impl Log {
     /// Rebuilds a segment's index pages from its batches, up to the first pending index entry.
     pub(crate) async fn rebuild_index(
@@ -84,16 +90,29 @@ impl Log {
         if self.is_being_deleted() {
             return Err(ReadError::Deleted);
         }
-        let Some(_busy) = self.begin_flush() else {
+        let Some(busy) = self.begin_flush() else {
             // The flusher is working on this log. Wait briefly and let the caller retry.
-            let progress = store.memory.io_progress.notified();
-            let _either = store.world.timeout(FLUSH_WAIT_TIMEOUT, progress).await;
+            wait_for_files(store).await;
             return Ok(());
         };
         let segment = self.with_state(|state| state.segment(base).cloned());
         let Some(segment) = segment else { return Ok(()) };
         let paged_end = segment.pending.first().map_or(segment.length, |it| it.position - it.gap);
         let scanned = self.scan_segment(store, &segment, paged_end).await?;
+        // The new index omits corrupt batches. Unless their loss is durable first, it would pass
+        // for an offset gap after a restart. The journal may need the file lock to make progress.
+        let loss = self.0.last_loss_sequence.get();
+        if store.durability.durable_sequence.get() < loss {
+            drop(busy);
+            let stopped = ReadError::Io(io::ErrorKind::Interrupted);
+            return if loss == u64::MAX {
+                Err(stopped)
+            } else {
+                store.durable(loss).await.or(Err(stopped))
+            };
+        }
+        let _rewrite = self.begin_index_rewrite();
+        store.memory.reads.forget(self.0.id);
         let mut entries = scanned.entries;
         let partition = self.partition();
         let identity = SegmentIdentity {
@@ -139,8 +158,6 @@ impl Log {
                 segment.paged_timestamp = largest;
             }
         });
-        self.count_index_rebuild();
-        store.memory.reads.forget(self.0.id);
         Ok(())
     }
 
@@ -250,20 +267,25 @@ impl Log {
     pub async fn check_file_lengths(&self) -> Result<(), ReadError> {
         let store = self.0.store.upgrade().ok_or(ReadError::Deleted)?;
         let _directory = self.use_directory().ok_or(ReadError::Deleted)?;
-        let segments: Vec<(i64, u32, Range<i64>)> = self.with_state(|state| {
+        let segments: Vec<_> = self.with_state(|state| {
             let flushed = state.segments.iter().filter(|it| it.flushed > 0);
-            flushed.map(|it| (it.base, it.flushed.min(it.length), it.base..it.end)).collect()
+            flushed.map(|it| (it.name(), it.flushed.min(it.length), it.base..it.end)).collect()
         });
         let truncations = self.truncations();
-        for (base, expected_len, offsets) in segments {
+        for (name, expected_len, offsets) in segments {
+            let base = name.base;
+            let is_current =
+                || self.truncations() == truncations && self.segment_name(base) == Some(name);
             let length = match store.read_file(self, base).await {
                 Ok(file) => file.len().await.map_err(io_error)?,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
                 Err(error) => return Err(io_error(error)),
             };
-            if length < u64::from(expected_len) && self.truncations() == truncations {
+            if length < u64::from(expected_len) && is_current() {
                 let lost = self.offsets_beyond(&store, base, length, offsets).await;
-                self.mark_lost(&store, lost, RecoveryRule::R13);
+                if is_current() {
+                    self.mark_lost(&store, lost, RecoveryRule::R13);
+                }
             }
         }
         Ok(())
@@ -277,10 +299,15 @@ impl Log {
         length: u64,
         all: Range<i64>,
     ) -> Range<i64> {
-        let mut first = all.start;
-        let pages = self.with_state(|state| state.segment(base).map_or(0, |it| it.pages));
-        for number in 0..pages {
-            let Ok(Some(page)) = self.page(store, base, number).await else { break };
+        let (mut first, mut number) = (all.start, 0);
+        while number < self.with_state(|state| state.segment(base).map_or(0, |it| it.pages)) {
+            let Ok(page) = self.page(store, base, number).await else { break };
+            let Some(page) = page else {
+                // The index was rebuilt.
+                (first, number) = (all.start, 0);
+                continue;
+            };
+            number += 1;
             let whole = u64::from(page.end_position) <= length;
             if whole {
                 first = page.end_offset;

@@ -404,7 +404,11 @@ impl Log {
         let mut at = after.base;
         while after.max_timestamp_offset < 0 {
             let regions = self.regions_for_time(after.base, at, after.max_timestamp).await;
-            let Some(regions) = regions? else { return Ok(false) };
+            let Some(regions) = regions? else {
+                // The batch with that timestamp is lost.
+                after.max_timestamp_offset = after.base;
+                break;
+            };
             let newest = regions.batches().find(|it| has_max_timestamp(it.header));
             after.max_timestamp_offset = newest.map_or(-1, |it| it.header.base_offset());
             at = regions.end_offset;

@@ -4,7 +4,7 @@
 use protocol::offset::Offset;
 
 use crate::error::ReadError;
-use crate::log::state::SegmentState;
+use crate::log::state::{LogState, SegmentState};
 use crate::log::{Log, offset};
 
 impl Log {
@@ -27,9 +27,13 @@ impl Log {
         });
         let Some((name, end)) = segment else { return Ok(None) };
         let at = from.max(name.base);
+        let has_index = |state: &LogState| {
+            state.segment(name.base).is_some_and(|it| it.pages > 0 || !it.pending.is_empty())
+        };
         let next = match self.verified_regions(name, at, bytes).await {
             Ok(Some(regions)) => regions.end_offset,
-            // The segment was just replaced, so skip it.
+            // The segment or its index was just replaced.
+            Ok(None) if self.with_state(has_index) => at,
             Ok(None) => end,
             Err(_) if self.is_being_deleted() => return Err(ReadError::Deleted),
             Err(ReadError::Lost(lost)) => lost.end,

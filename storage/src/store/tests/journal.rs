@@ -32,6 +32,41 @@ fn r4_damaged_durable_group_loses_only_its_offsets() {
 }
 
 #[test]
+fn r4_log_whose_checkpointed_end_is_lost_accepts_appends() {
+    let write = async |world: World| {
+        let (store, _) = open(&world).await;
+        let (log, other) = (create(&store, 0).await, create(&store, 1).await);
+        append(&store, &log, 100).await;
+        append(&store, &log, 10_000).await;
+        for _ in 0..3 {
+            append(&store, &other, 100).await;
+        }
+        recreate::checkpoint_without_releasing(&store).await;
+    };
+    // The groups are `Opened`, two of `Create`, then one per batch.
+    for (blocks, restarts) in [(4..5, 0), (4..5, 1), (3..5, 0)] {
+        let damage = |disk: &SimDisk| {
+            blocks.clone().for_each(|it| disk.flip(RING, it * 4096 + 200, 3).unwrap());
+        };
+        crash_scenario(write, damage, async |world| {
+            for _ in 0..restarts {
+                open(&world).await.0.close().await.unwrap();
+            }
+            let (store, _) = open(&world).await;
+            let log = store.log(partition(0)).unwrap();
+            let (batches, lost) = read_all(&log).await;
+            assert_eq!(lost.last().map(|it| it.1), Some(2));
+            append(&store, &log, 300_000).await;
+            append(&store, &log, 100).await;
+            store.flush().await.unwrap();
+            store.close().await.unwrap();
+            let (store, _) = open(&world).await;
+            assert_eq!(read_all(&store.log(partition(0)).unwrap()).await, (batches + 2, lost));
+        });
+    }
+}
+
+#[test]
 fn r3_damaged_group_above_durable_position_is_torn_tail() {
     let damage = |disk: &SimDisk| disk.flip(RING, 11 * 4096 + 200, 3).unwrap();
     crash_scenario(

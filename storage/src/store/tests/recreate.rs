@@ -159,7 +159,7 @@ fn deleted_log_is_not_revived_by_its_adopt_entry() {
 }
 
 /// Takes a checkpoint after which replay still starts at the same position.
-async fn checkpoint_without_releasing(store: &Store) {
+pub(super) async fn checkpoint_without_releasing(store: &Store) {
     let anchor = store.0.journal.superblock.borrow().replay;
     store.0.checkpoint(anchor).await.unwrap();
 }
