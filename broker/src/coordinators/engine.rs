@@ -29,6 +29,7 @@ use protocol::mutation::{self, Bug};
 use protocol::{BrokerId, ErrorCode, Offset, PartitionIndex, TopicId, TopicPartition};
 use runtime::{Nanos, ShardId, TaskClass};
 
+use crate::partitions::commit_point::CommitPoint;
 use crate::partitions::partition::Partition;
 use crate::shard::Shard;
 use loader::ReplayEntry;
@@ -181,6 +182,10 @@ impl<M: StateMachine> CoordinatorPartition<M> {
             // After this wait, the high watermark covers everything that earlier leaders
             // acknowledged.
             self.partition.until_current().await;
+            // An only replica may lead again while a write of its previous epoch is being synced,
+            // and that write is still acknowledged. A fenced store acknowledges nothing more.
+            let last_write = self.partition.log.last_ticket();
+            let _synced_or_fenced = CommitPoint::reached(&shard.store, last_write).await;
             let end = Offset::new(self.partition.high_watermark()).unwrap_or_default();
             self.machine.clear();
             let replay = |entry: ReplayEntry<'_>, now| match entry {

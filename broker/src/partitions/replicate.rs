@@ -110,6 +110,11 @@ impl Followers {
         self.metadata_expiry.fetch_max((sent + METADATA_VALID_FOR).get(), Ordering::Relaxed);
     }
 
+    /// Whether a heartbeat that was sent at or after `time` has confirmed the broker's metadata.
+    pub(crate) fn is_metadata_confirmed_since(&self, time: Nanos) -> bool {
+        !self.may_have_stale_metadata(time + METADATA_VALID_FOR)
+    }
+
     /// Whether the controller has not recently confirmed the broker's metadata.
     pub(crate) fn may_have_stale_metadata(&self, now: Nanos) -> bool {
         now.get() > self.metadata_expiry.load(Ordering::Relaxed)

@@ -235,6 +235,14 @@ pub(crate) async fn offset_for_time(
             }
             from = segment.name.end;
         }
+        // The record may be in objects that the metadata does not list yet.
+        let local_start = log.log_start_offset().get();
+        if let Some(end) =
+            remote_log(shard, id).and_then(|it| it.end()).filter(|it| *it < local_start)
+        {
+            skip_gap(shard, id, end..local_start)
+                .map_err(|_unsearched| ErrorCode::KafkaStorageError)?;
+        }
         Ok(None)
     };
     with_lookup_timeout(shard, search).await

@@ -18,7 +18,7 @@ use protocol::{TopicId, TopicPartition};
 use runtime::LIST_PAGE_OBJECTS;
 
 use super::error::TieringError;
-use super::{has_manifests, ownership, task_interval};
+use super::{catch_up, has_manifests, ownership, task_interval};
 use crate::shard::tiering::progress::LeaderProgress;
 use crate::shard::{Shard, settings};
 
@@ -203,15 +203,17 @@ pub(super) async fn deleted_topics(shard: Rc<Shard>) {
             let was_empty = std::mem::take(&mut emptied);
             for (namespace, topic) in all {
                 let [segments, checkpoints] = namespace.directories_of(topic);
-                let objects = delete_all(&shard, &segments).await?;
+                let is_unused = |image: &Image| is_unused(&shard, image, namespace, topic);
+                let Some(objects) = delete_all(&shard, &segments, is_unused).await? else {
+                    continue;
+                };
                 // An upload may still be in flight when its topic is deleted, so the checkpoints
                 // stay until two consecutive passes have found nothing else.
                 if objects > 0 {
                     tracing::info!(%topic, objects, "deleted a deleted topic's objects");
                 } else if !was_empty.contains(&(namespace, topic)) {
                     emptied.insert((namespace, topic));
-                } else {
-                    delete_all(&shard, &checkpoints).await?;
+                } else if delete_all(&shard, &checkpoints, is_unused).await?.is_some() {
                     match namespace {
                         Namespace::Snapshots => drop(snapshots.remove(&topic)),
                         // After a failure, a later pass finds the topic again.
@@ -273,16 +275,38 @@ async fn unused_snapshots(
     Ok(unused)
 }
 
-/// Deletes all objects in a directory and returns their number.
-async fn delete_all(shard: &Rc<Shard>, directory: &str) -> Result<usize, TieringError> {
+/// Whether no topic needs the objects of `topic` in `namespace`.
+fn is_unused(shard: &Shard, image: &Image, namespace: Namespace, topic: TopicId) -> bool {
+    match namespace {
+        Namespace::Tiered => image.topic(topic).is_none(),
+        Namespace::Snapshots => image
+            .live_or_deleted_topic(topic)
+            .is_none_or(|it| !settings::topic_config(shard, image, it).cleanup.compact),
+    }
+}
+
+/// Deletes all objects in a directory and returns their number; `None` if they are in use again,
+/// because their topic was restored or became compacted since the pass began.
+async fn delete_all(
+    shard: &Rc<Shard>,
+    directory: &str,
+    is_unused: impl Fn(&Image) -> bool,
+) -> Result<Option<usize>, TieringError> {
     let (mut after, mut count) = (None, 0);
     loop {
         let page = shard.tiering.list(directory, after.as_deref()).await?;
         let keys: Vec<String> = page.into_iter().map(|object| object.key).collect();
         (after, count) = (keys.last().cloned(), count + keys.len());
+        // The metadata must be at least as recent as the listing.
+        if !keys.is_empty() {
+            catch_up(shard).await?;
+        }
+        if !is_unused(&shard.view.image()) {
+            return Ok(None);
+        }
         delete(shard, &keys).await?;
         if keys.len() < LIST_PAGE_OBJECTS {
-            return Ok(count);
+            return Ok(Some(count));
         }
     }
 }

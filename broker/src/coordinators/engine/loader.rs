@@ -1,9 +1,12 @@
 //! Replays a partition of an internal topic from its first record.
 
+use std::collections::BTreeSet;
+
 use protocol::batch::builder::ControlMarker;
 use protocol::batch::compress::{DECOMPRESSED_BYTES_MAX, decompress};
 use protocol::batch::records::Records;
 use protocol::batch::{Compression, RawBatch};
+use protocol::ids::ProducerId;
 use protocol::{Offset, TopicId};
 use storage::{Log, ReadError, ReadLimit};
 
@@ -36,12 +39,21 @@ pub(super) async fn load(
 ) -> Result<u64, String> {
     let mut count = 0;
     let mut from = log.log_start_offset();
+    // The producers with replayed records whose marker has not been replayed yet.
+    let (mut pending, mut has_skipped) = (BTreeSet::new(), false);
     while from < end {
         let limit = ReadLimit { max_bytes: READ_BYTES, end, at_least_one: true };
         let read = match log.read(from, limit).await {
             Ok(read) => read,
             Err(ReadError::Lost(lost)) if skip_lost => {
                 tracing::error!(partition = %log.partition(), first = lost.start, next = lost.end, "internal topic has lost records; skipping them during load");
+                // Otherwise the producer's next marker would commit the aborted records.
+                for aborted in log.aborted_spans(lost.clone()) {
+                    if lost.contains(&aborted.marker) && pending.remove(&aborted.producer) {
+                        replay(ReplayEntry::Marker(aborted.producer, false), shard.now());
+                    }
+                }
+                has_skipped = true;
                 from =
                     Offset::new(lost.end).ok_or("lost offset range has an invalid end offset")?;
                 continue;
@@ -64,11 +76,13 @@ pub(super) async fn load(
             if batch.is_control() {
                 if let Some((marker, _)) = ControlMarker::read(batch.header(), batch.record_bytes())
                 {
+                    pending.remove(&producer);
                     replay(ReplayEntry::Marker(producer, marker == ControlMarker::Commit), now);
                 }
                 continue;
             }
             let producer = batch.is_transactional().then_some(producer);
+            pending.extend(producer);
             let decompressed;
             let records = if batch.compression() == Compression::None {
                 batch.records()
@@ -100,6 +114,12 @@ pub(super) async fn load(
             return Err(format!("no batch found at offset {from}"));
         }
         from = next;
+    }
+    // A transaction that has ended and was not aborted has lost its commit marker.
+    for producer in pending.into_iter().filter(|_| has_skipped) {
+        if ProducerId::new(producer).is_some_and(|it| log.open_transaction(it).is_none()) {
+            replay(ReplayEntry::Marker(producer, true), shard.now());
+        }
     }
     Ok(count)
 }

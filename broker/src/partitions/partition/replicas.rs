@@ -30,6 +30,9 @@ use crate::shard::latency::Commit;
 use crate::shard::latency::trace::LastFollower;
 use crate::shard::metrics::Count;
 
+/// How often [`Partition::was_leader_at`] looks for a heartbeat response.
+const CONFIRMATION_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
 /// The maximum interval at which a waiting DeleteRecords request checks the followers.
 const TRIM_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -490,6 +493,22 @@ impl Partition {
         self.is_leadership_uncertain(shard)
             || shard.replication.followers.may_have_stale_metadata(shard.world.now())
                 && self.has_successor_in_metadata(shard)
+    }
+
+    /// Whether this broker still led the partition at `time`, as a later heartbeat shows. A
+    /// reassignment can replace a leader that notices nothing until it receives the metadata.
+    /// Usually waits for the next heartbeat, and at most until the metadata counts as stale.
+    #[cold]
+    pub(crate) async fn was_leader_at(&self, shard: &Shard, time: Nanos) -> bool {
+        while self.serves_clients() && !self.may_have_been_replaced(shard) && !shard.is_stopping() {
+            if shard.replication.followers.is_metadata_confirmed_since(time)
+                || !self.has_successor_in_metadata(shard)
+            {
+                return true;
+            }
+            shard.world.sleep(CONFIRMATION_POLL_INTERVAL).await;
+        }
+        false
     }
 
     /// Returns true if other replicas must acknowledge commits and could take over as leader.

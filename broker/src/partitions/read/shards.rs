@@ -271,10 +271,16 @@ async fn read_partition(
     };
     let is_watched = watch(&partition.log, end);
     let visible = partition.visible(fetch.committed);
+    // The deadline lets one heartbeat confirm all partitions of a request.
+    let is_leader =
+        || Box::pin(partition.was_leader_at(shard, shard.world.now().min(budget.deadline)));
     if fetch.last_fetched_epoch >= 0
         && let Some(result) = partition.check_divergence(shard, fetch)
     {
-        if partition.may_have_been_replaced(shard) || partition.is_completing_copy(shard) {
+        if partition.may_have_been_replaced(shard)
+            || partition.is_completing_copy(shard)
+            || fetch.last_fetched_epoch > partition.epoch().get() && !is_leader().await
+        {
             return PartitionFetchResult::error(ErrorCode::NotLeaderOrFollower);
         }
         return PartitionFetchResult { is_watched, ..result };
@@ -284,7 +290,7 @@ async fn read_partition(
     // consumer apply `auto.offset.reset`, so make it look up the leader instead.
     if result.error == ErrorCode::OffsetOutOfRange
         && fetch.offset > result.log_start_offset
-        && (partition.may_have_been_replaced(shard) || partition.mirror().is_some())
+        && (partition.mirror().is_some() || !is_leader().await)
         && !mutation::on(Bug::ReplacedLeaderRejectsOffset)
     {
         return PartitionFetchResult::error(ErrorCode::NotLeaderOrFollower);

@@ -120,7 +120,7 @@ async fn end_of(
     // The epoch may be that of a newer leader. Consumers take `(-1, -1)` for a truncation, and
     // apply `auto.offset.reset`.
     if requested > partition.epoch()
-        && partition.may_have_been_replaced(&shard)
+        && !partition.was_leader_at(&shard, shard.world.now()).await
         && !mutation::on(Bug::ReplacedLeaderRejectsEpoch)
     {
         return Err(ErrorCode::NotLeaderOrFollower);
