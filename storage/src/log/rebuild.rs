@@ -269,7 +269,14 @@ impl Log {
         let _directory = self.use_directory().ok_or(ReadError::Deleted)?;
         let segments: Vec<_> = self.with_state(|state| {
             let flushed = state.segments.iter().filter(|it| it.flushed > 0);
-            flushed.map(|it| (it.name(), it.flushed.min(it.length), it.base..it.end)).collect()
+            flushed
+                .map(|it| {
+                    // Later batches are not in the file yet, and the journal still has them.
+                    let later = it.pending.iter().find(|entry| entry.position >= it.flushed);
+                    let end = later.map_or(it.end, |entry| it.base + i64::from(entry.relative));
+                    (it.name(), it.flushed.min(it.length), it.base..end)
+                })
+                .collect()
         });
         let truncations = self.truncations();
         for (name, expected_len, offsets) in segments {

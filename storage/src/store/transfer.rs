@@ -109,6 +109,7 @@ impl Store {
     /// There is no usable log, or the disk fails or is full.
     pub async fn list_files(&self, partition: TopicPartition) -> Result<LogFiles, StoreError> {
         let log = self.movable_log(partition)?;
+        log.check_files().await?;
         log.flush_completely(&self.0).await?;
         Ok(files_of(&log))
     }
@@ -201,24 +202,46 @@ impl Store {
         inner.check_mounted().await.map_err(io_error)
     }
 
-    /// Reads a part of a log's file.
+    /// Reads a part of a log's file. Zeros replace missing bytes if they are only padding, or if the
+    /// log has marked the file's records as lost; checksums then reject them in the copy too.
     ///
     /// # Errors
     /// The file is missing, too short or unreadable.
     pub async fn read_part(&self, part: &FilePart) -> Result<Vec<u8>, StoreError> {
         let path = self.0.paths.partition(part.partition).join(&part.name);
-        let file = Rc::new(self.0.disk.open(path, OpenOptions::default()).await.map_err(io_error)?);
-        let block = match part.is_urgent {
-            true => file.read_at(part.range.start.into(), part.range.len()).await,
-            false => self.0.read_in_background(file, part.range.clone()).await,
+        let read = async {
+            let file = Rc::new(self.0.disk.open(path, OpenOptions::default()).await?);
+            match part.is_urgent {
+                true => file.read_at(part.range.start.into(), part.range.len()).await,
+                false => self.0.read_in_background(file, part.range.clone()).await,
+            }
         };
-        let mut bytes = block.map_err(io_error)?.to_vec();
-        // A file that lacks only the padding of its last block still has all its records.
-        if round_up(bytes.len() as u32) as usize != part.range.len() {
+        let mut bytes = match read.await {
+            Ok(block) => block.to_vec(),
+            Err(error) if error.kind() == io::ErrorKind::NotFound && self.has_loss_in(part) => {
+                Vec::new()
+            }
+            Err(error) => return Err(io_error(error)),
+        };
+        if round_up(bytes.len() as u32) as usize != part.range.len() && !self.has_loss_in(part) {
             return Err(StoreError::Io(io::ErrorKind::UnexpectedEof));
         }
         bytes.resize(part.range.len(), 0);
         Ok(bytes)
+    }
+
+    /// Whether offsets of the segment that `part` belongs to are marked as lost.
+    fn has_loss_in(&self, part: &FilePart) -> bool {
+        let log = self.log(part.partition).or_else(|| self.transferred_log(part.partition).ok());
+        let stem = part.name.rsplit_once('.').map(|it| it.0);
+        log.is_some_and(|log| {
+            log.with_state(|state| {
+                let segment = state.segments.iter().find(|it| Some(&*it.name().stem()) == stem);
+                segment.is_some_and(|it| {
+                    state.quarantined.iter().any(|lost| lost.start < it.end && it.base < lost.end)
+                })
+            })
+        })
     }
 
     /// Writes the result of [`Self::read_part`] to the copy.

@@ -66,7 +66,10 @@ impl Replay {
                 let end = tail_ends.map_or(segment.flushed, |(_, end)| *end);
                 (end < segment.length).then(|| (first_beyond(segment, end), segment.end))
             });
-            missing_ranges.collect()
+            let is_known = |&(first, next): &(i64, i64)| {
+                state.quarantined_at(first).is_some_and(|it| it.end >= next)
+            };
+            missing_ranges.filter(|it| !is_known(it)).collect()
         });
         let holes = log.with_state(|state| self.holes.take_missing(state));
         let holes = holes.into_iter().map(|lost| (lost.start, lost.end));
@@ -107,9 +110,11 @@ impl Replay {
 /// The first offset that may lie at or beyond `position`, according to the segment's pending index
 /// entries.
 pub(super) fn first_beyond(segment: &SegmentState, position: u32) -> i64 {
-    let at = segment.pending.partition_point(|it| it.position < position);
-    let before = at.checked_sub(1).and_then(|at| segment.pending.get(at));
-    before.map_or(segment.base, |it| segment.base + i64::from(it.relative))
+    if segment.pending.first().is_none_or(|it| it.position - it.gap > position) {
+        return segment.base;
+    }
+    let at = (0..segment.pending.len()).find(|at| segment.pending_end(*at) > position);
+    at.map_or(segment.end, |at| segment.base + i64::from(segment.pending[at].relative))
 }
 
 impl StoreInner {

@@ -60,7 +60,8 @@ fn r4_log_whose_checkpointed_end_is_lost_accepts_appends() {
             append(&store, &log, 100).await;
             store.flush().await.unwrap();
             store.close().await.unwrap();
-            let (store, _) = open(&world).await;
+            let (store, report) = open(&world).await;
+            assert!(report.lost.is_empty(), "the loss is reported only once: {report:?}");
             assert_eq!(read_all(&store.log(partition(0)).unwrap()).await, (batches + 2, lost));
         });
     }

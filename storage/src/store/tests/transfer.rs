@@ -106,3 +106,20 @@ fn interrupt_moves(group_bytes: usize) {
     }
     assert!(duplicates >= 4, "{duplicates}");
 }
+
+#[test]
+fn a_short_segment_file_can_be_copied_and_costs_no_later_records() {
+    let path = index_file(0).with_extension("log");
+    let damage = |disk: &SimDisk| disk.plant(&path, &disk.peek(&path).unwrap()[..50_000]).unwrap();
+    crash_scenario(with_indexes, damage, async |world| {
+        let (store, _) = open(&world).await;
+        let log = store.log(partition(0)).unwrap();
+        append(&store, &log, 100).await;
+        for (name, length) in store.list_files(partition(0)).await.unwrap().lengths {
+            let (partition, range) = (partition(0), 0..length);
+            let part = crate::FilePart { partition, name, range, is_last: true, is_urgent: true };
+            assert_eq!(store.read_part(&part).await.unwrap().len(), length as usize);
+        }
+        assert_eq!(read_all(&log).await, (10, vec![(9, super::BATCHES as i64)]));
+    });
+}
