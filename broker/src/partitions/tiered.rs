@@ -150,6 +150,13 @@ fn skip_gap(
     Err(Unavailable::Failed)
 }
 
+/// Whether objects that the metadata does not list yet may hold the records just below the local log.
+pub(crate) fn has_unsearched_gap(shard: &Shard, log: &Log) -> bool {
+    let (id, local_start) = (log.partition(), log.log_start_offset().get());
+    let end = remote_log(shard, id).and_then(|it| it.end());
+    end.is_some_and(|end| end < local_start && skip_gap(shard, id, end..local_start).is_err())
+}
+
 /// Waits until a fetch at `offset` no longer reports that it is loading.
 pub(crate) async fn until_loaded(shard: &Shard, id: TopicPartition, offset: i64) {
     if let Some(partition) = shard.partition(id)
@@ -234,14 +241,6 @@ pub(crate) async fn offset_for_time(
                 }
             }
             from = segment.name.end;
-        }
-        // The record may be in objects that the metadata does not list yet.
-        let local_start = log.log_start_offset().get();
-        if let Some(end) =
-            remote_log(shard, id).and_then(|it| it.end()).filter(|it| *it < local_start)
-        {
-            skip_gap(shard, id, end..local_start)
-                .map_err(|_unsearched| ErrorCode::KafkaStorageError)?;
         }
         Ok(None)
     };

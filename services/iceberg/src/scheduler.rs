@@ -230,6 +230,16 @@ impl Scheduler {
             )),
             problem => problem.map(|it| it.to_string()),
         };
+        // The permission below must not apply to old settings, even if a later step fails.
+        if problem.is_none() {
+            let topics = BTreeMap::from_iter(report.topics.iter().map(|it| (it.id, it)));
+            for (id, job) in self.jobs.borrow_mut().iter_mut() {
+                let topic = topics.get(&id.get()).copied();
+                if job.topic.as_ref() != topic {
+                    (job.topic, job.due) = (topic.cloned(), job.due.min(world.now()));
+                }
+            }
+        }
         if world.now() >= self.may_write_until.get() {
             self.writer.settings_read_since_ms.set(world.wall_ms());
         }

@@ -54,6 +54,11 @@ impl Partition {
                 continue;
             }
             let found = found.map_err(|error: ReadError| read_code(&error))?;
+            let is_at_start =
+                found.map_or(self.log.log_end_offset(), |it| it.offset) <= local_start;
+            if is_at_start && tiered::has_unsearched_gap(shard, &self.log) {
+                return Err(ErrorCode::KafkaStorageError);
+            }
             let start = Offset::new(tiered::log_start(shard, &self.log)).filter(|_| is_tiered);
             return Ok(found.map(|it| (it.offset.max(start.unwrap_or_default()), it.timestamp)));
         }

@@ -66,8 +66,8 @@ pub(super) async fn read(shard: &Rc<Shard>) -> Result<Subjects, ErrorCode> {
         }
         offset = match next {
             Some(next) if next > offset => next,
-            // Compaction has removed the remaining batches.
-            None if last_stable_offset >= end => end,
+            // Compaction has removed the remaining batches. A remote read is empty while it loads.
+            None if last_stable_offset >= end && shard.view.image().remote_log(id).is_none() => end,
             _ => return Err(ErrorCode::OffsetNotAvailable),
         };
     }
