@@ -106,7 +106,11 @@ impl From<io::Error> for CompactionError {
 impl From<ReadError> for CompactionError {
     fn from(error: ReadError) -> Self {
         match error {
-            ReadError::Deleted => Self::Changed,
+            ReadError::Deleted
+            | ReadError::Io(io::ErrorKind::OutOfMemory | io::ErrorKind::Interrupted) => {
+                Self::Changed
+            }
+            ReadError::Io(io::ErrorKind::StorageFull) => Self::Full,
             ReadError::OutOfRange { .. } | ReadError::Lost(_) | ReadError::Io(_) => {
                 Self::Unreadable(error)
             }

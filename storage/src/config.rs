@@ -39,6 +39,9 @@ pub struct StoreConfig {
     /// Maximum bytes that a request may append after it has passed the backpressure check. Appends
     /// are rejected above `unflushed_bytes + request_bytes`.
     pub request_bytes: u64,
+    /// Whether lost journal groups create [`crate::DataDir::UNREPORTED_LOSS_FILE`] even in a
+    /// directory that no broker has registered.
+    pub marks_loss: bool,
     /// Memory for the key map of one compaction pass, in bytes.
     pub compaction_bytes: u64,
     /// Maximum number of producer states, summed over all logs of the shard.
@@ -127,6 +130,7 @@ impl StoreConfig {
             cache_bytes: 448 << 20,
             unflushed_bytes: 256 << 20,
             request_bytes: 100 << 20,
+            marks_loss: false,
             compaction_bytes: 64 << 20,
             producers_max: 100_000,
             producer_expiration_ms: 24 * 60 * 60 * 1000,

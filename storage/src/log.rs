@@ -73,8 +73,9 @@ struct Shared {
     readers: Cell<readers::Readers>,
     dirty: Cell<Option<u64>>,
     flushing: Cell<bool>,
-    /// Whether the log's files were checked against its recovered state.
-    checked: Cell<bool>,
+    /// How many more attempts are made to check the log's files against its recovered state; 0
+    /// after a success. The limit keeps one unreadable file from failing all reads.
+    checks_left: Cell<u8>,
     /// The journal group of the last `Quarantine` entry; `u64::MAX` if the store could not write it.
     last_loss_sequence: Cell<u64>,
     /// Whether the log's directory exists. The directory may not be durable yet.
@@ -145,7 +146,7 @@ impl Log {
             readers: Cell::default(),
             dirty: Cell::new(None),
             flushing: Cell::new(false),
-            checked: Cell::new(false),
+            checks_left: Cell::new(3),
             last_loss_sequence: Cell::new(0),
             dir_made: Cell::new(false),
             offline: Cell::new(false),

@@ -190,7 +190,7 @@ impl Log {
         if changed() {
             return Ok(None);
         }
-        let block = block.inspect_err(|_failed| self.0.unreadable.set(true))?;
+        let block = block.inspect_err(|error| self.note_read_error(error))?;
         let mut regions = Regions {
             log: self.0.id,
             base,
@@ -227,6 +227,14 @@ impl Log {
             regions.block = regions.block.slice(0..(regions.end - start) as usize);
         }
         Ok(Some(Rc::new(regions)))
+    }
+
+    /// Counts the log as damaged, unless the cause of `error` is not the disk.
+    pub(super) fn note_read_error(&self, error: &ReadError) {
+        if !matches!(error, ReadError::Io(io::ErrorKind::OutOfMemory | io::ErrorKind::Interrupted))
+        {
+            self.0.unreadable.set(true);
+        }
     }
 
     /// Whether `entry` still matches the log state. The open index region may have grown during the

@@ -245,15 +245,16 @@ impl Log {
     /// Checks the segment files against the log state, once per log (recovery rules R13 and R14 in
     /// `docs/internals/format.md`).
     pub(crate) async fn check_files(&self) -> Result<(), ReadError> {
-        if self.0.checked.get() {
+        if self.0.checks_left.get() == 0 {
             return Ok(());
         }
         let store = self.0.store.upgrade().ok_or(ReadError::Deleted)?;
         let _directory = self.use_directory().ok_or(ReadError::Deleted)?;
-        // The flag is set afterwards, because a read that times out drops this future.
-        let lengths = self.check_file_lengths().await;
-        if self.0.checked.replace(true) || lengths.is_err() {
-            return lengths;
+        // An attempt counts only when it ends, because a read that times out drops this future.
+        let count_failure = |_: &ReadError| self.0.checks_left.update(|it| it.saturating_sub(1));
+        self.check_file_lengths().await.inspect_err(count_failure)?;
+        if self.0.checks_left.replace(0) == 0 {
+            return Ok(());
         }
         let _held = self.lock_files(&store).await.map_err(io_error)?;
         store.sweep_partition(self).await.map_err(io_error)
@@ -289,7 +290,7 @@ impl Log {
                 Err(error) => return Err(io_error(error)),
             };
             if length < u64::from(expected_len) && is_current() {
-                let lost = self.offsets_beyond(&store, base, length, offsets).await;
+                let lost = self.offsets_beyond(&store, base, length, offsets).await?;
                 if is_current() {
                     self.mark_lost(&store, lost, RecoveryRule::R13);
                 }
@@ -305,10 +306,13 @@ impl Log {
         base: i64,
         length: u64,
         all: Range<i64>,
-    ) -> Range<i64> {
+    ) -> Result<Range<i64>, ReadError> {
         let (mut first, mut number) = (all.start, 0);
         while number < self.with_state(|state| state.segment(base).map_or(0, |it| it.pages)) {
-            let Ok(page) = self.page(store, base, number).await else { break };
+            let page = match self.page(store, base, number).await {
+                Err(ReadError::Io(io::ErrorKind::NotFound)) => break,
+                page => page?,
+            };
             let Some(page) = page else {
                 // The index was rebuilt.
                 (first, number) = (all.start, 0);
@@ -324,6 +328,6 @@ impl Log {
             first = entry.map_or(first, |it| base + i64::from(it.relative));
             break;
         }
-        first..all.end
+        Ok(first..all.end)
     }
 }

@@ -13,7 +13,7 @@ use protocol::batch::BatchHeader;
 use protocol::crc::crc32c;
 use protocol::offset::Offset;
 
-use crate::error::{ReadError, StoreError};
+use crate::error::StoreError;
 use crate::journal::entry::Entry;
 use crate::limits::{PAGE_BYTES, round_up};
 use crate::log::Log;
@@ -23,7 +23,7 @@ use crate::log::tail::SegmentTail;
 use crate::segment::index::IndexEntry;
 use crate::segment::walk::BatchIter;
 use crate::store::round::FlushDepth;
-use crate::store::{StoreInner, Ticket};
+use crate::store::{RecoveryRule, StoreInner, Ticket};
 
 /// Guard that blocks appends during a truncation.
 struct TruncationGuard<'a>(&'a Log);
@@ -60,13 +60,14 @@ struct TruncatedRegion {
 impl Log {
     /// Removes all records from offset `to` on, with their leader epochs and producer state, and
     /// lowers the durable offset. The log may end below `to`: a batch that spans `to` is removed
-    /// whole, and so is an index region that cannot be read. If that reaches below the log start
+    /// whole. If that reaches below the log start
     /// offset, the log is emptied and starts there. Does nothing if the log ends at or before `to`.
     /// The truncation is durable on return; until then, appends fail with
     /// [`crate::AppendError::Busy`].
     ///
     /// # Errors
-    /// Fails if `to` is below the log start offset, the log was deleted, or the disk fails.
+    /// Fails if `to` is below the log start offset, the log was deleted, or the disk fails. If the
+    /// records just below `to` cannot be read, the log then counts as damaged and must be emptied.
     pub async fn truncate(&self, to: Offset) -> Result<(), StoreError> {
         let store = self.store()?;
         let guard = self.begin_truncation(&store).await?;
@@ -339,8 +340,9 @@ impl Log {
         Ok(found.then_some(TruncationPoint { end: to, inside: Some((before, after)) }))
     }
 
-    /// The part of an index region that remains below `to`, if any. An unreadable region is removed
-    /// whole, since the leader has its records.
+    /// The part of an index region that remains below `to`, if any. An unreadable region fails the
+    /// truncation: removing it would drop committed records, and with them transaction markers whose
+    /// effects cannot be undone.
     async fn truncate_region(
         &self,
         store: &Rc<StoreInner>,
@@ -350,12 +352,14 @@ impl Log {
     ) -> Result<Option<TruncatedRegion>, StoreError> {
         let block = match self.load(store, base, entry.position..region_end).await {
             Ok(block) if crc32c(&block) == entry.crc => block,
-            Ok(_) | Err(ReadError::Io(_)) => {
-                let offset = base + i64::from(entry.relative);
-                tracing::error!(partition = %self.partition(), offset, "corrupt region at the truncation point; truncating to its start");
-                return Ok(None);
+            Ok(_) => {
+                self.mark_lost(store, base + i64::from(entry.relative)..to, RecoveryRule::R4);
+                return Err(StoreError::Io(io::ErrorKind::InvalidData));
             }
-            Err(error) => return Err(error.into()),
+            Err(error) => {
+                self.note_read_error(&error);
+                return Err(error.into());
+            }
         };
         let (mut end, mut max_timestamp) = (to, -1);
         let mut last = None;

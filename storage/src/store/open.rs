@@ -132,10 +132,11 @@ pub(crate) async fn recover(
     let chain = build_chain(&start, &scan, &BTreeSet::new());
     let end_at = (chain.end.position % superblock.file_bytes) as u32;
     let end_slot = chain.groups.last().map(|found| found.slot);
-    let end_is_unreadable = scan
-        .unreadable_blocks
-        .iter()
-        .any(|&(slot, at)| at == end_at && end_slot.is_none_or(|end_slot| end_slot == slot));
+    // The next journal group follows the last one, or begins any file that is not in use.
+    let end_is_unreadable = scan.unreadable_blocks.iter().any(|&(slot, at)| {
+        at == end_at && end_slot.is_none_or(|end_slot| end_slot == slot)
+            || at == 0 && chain.groups.iter().all(|found| found.slot != slot)
+    });
     if end_is_unreadable {
         // The unreadable block may hold a durable journal group, so the end of the journal is
         // unknown.
@@ -148,7 +149,7 @@ pub(crate) async fn recover(
     report_ending(&chain, &scan, report);
     let is_wiped = report_wiped_files(&inner, &scan, report);
     let damaged = !chain.gaps.is_empty() || replayed.damaged || is_wiped;
-    if report.lost_groups.is_some() && manifest.registration > 0 {
+    if report.lost_groups.is_some() && (manifest.registration > 0 || inner.config.marks_loss) {
         let (root, options) =
             (&inner.paths.root, OpenOptions { create: true, write: true, synchronous: false });
         let marked = async {

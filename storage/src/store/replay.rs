@@ -218,7 +218,8 @@ impl Replay {
             let count = (end.saturating_sub(write_start)) as usize;
             let is_valid = match file.read_at(u64::from(write_start), count).await {
                 Ok(bytes) => bytes.len() == count && crc32c(&bytes) == crc,
-                Err(_) => false,
+                // The data may be there and acknowledged, so this is no torn tail.
+                Err(error) => return Err(OpenError::Io { what: "read", path, error }),
             };
             if is_valid {
                 // The data may have come from a volatile cache, so sync it.

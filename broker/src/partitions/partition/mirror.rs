@@ -14,7 +14,7 @@ use protocol::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use runtime::sync::{Notify, Semaphore};
 use runtime::{Nanos, TaskClass};
 use state_machines::mirror::Copier;
-use storage::{AppendError, Log, TransactionEnd};
+use storage::{AppendError, Log, StoreError, TransactionEnd};
 
 use super::{Partition, ProduceError};
 use crate::shard::Shard;
@@ -311,6 +311,11 @@ impl Shard {
                 .any(|it| *it == self.node.broker_id)
             && due.is_some_and(|it| begun.next() < Some(it.epoch));
         let kept = if is_outdated { committed_offset(log) } else { Offset::MAX };
+        // A damaged log that cannot be truncated is emptied. If another replica is in sync, this one
+        // must leave the ISR first, which its report of the loss brings about.
+        let own_id = self.node.broker_id;
+        let may_empty = log.has_lost_data()
+            && (!assignment.in_sync.contains(&own_id) || assignment.in_sync.len() == 1);
         self.tiering.restarting.borrow_mut().insert(id);
         let (shard, log) = (Rc::clone(self), log.clone());
         self.world.spawn(TaskClass::Serve, async move {
@@ -323,7 +328,10 @@ impl Shard {
                 let end = end.filter(|it| *it >= log.log_start_offset() && log.can_truncate_committed(*it));
                 tracing::warn!(partition = %id, end = %log.log_end_offset(), to = end.map(Offset::get), "discarding records of a mirror to copy them again");
                 match end {
-                    Some(end) => log.truncate(end).await?,
+                    Some(end) => match log.truncate(end).await {
+                        Err(StoreError::Io(_)) if may_empty => log.start_at(start).await?,
+                        truncated => truncated?,
+                    },
                     None => log.start_at(start).await?,
                 }
                 log.start_epoch(due.epoch).map(drop)

@@ -72,3 +72,19 @@ fn a_restart_after_a_rebuild_that_changed_the_number_of_pages_hides_no_batch() {
         crash_scenario(rebuild, |_disk| {}, read);
     }
 }
+
+#[test]
+fn truncation_into_a_corrupt_region_fails_and_marks_the_loss() {
+    let segment = index_file(0).with_extension("log");
+    crash_scenario(
+        with_indexes,
+        |disk| disk.flip(&segment, 20_000, 1).unwrap(),
+        async |world| {
+            let (store, _) = open(&world).await;
+            let log = store.log(partition(0)).unwrap();
+            assert!(log.truncate(Offset::new(4).unwrap()).await.is_err());
+            assert!(log.has_lost_data());
+            assert_eq!(read_all(&log).await, (BATCHES - 1, vec![(3, 4)]));
+        },
+    );
+}
