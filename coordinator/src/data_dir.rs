@@ -340,12 +340,16 @@ impl Directory {
             unflushed_bytes: self.config.journal_bytes / 2,
             request_bytes: REQUEST_BYTES,
             tuning: self.config.tuning,
+            marks_loss: true,
             ..StoreConfig::new(dir, ShardId(0))
         };
-        let (store, report) = Store::open(world.clone(), config).await.map_err(classify_error)?;
-        if report.lost_groups.is_some() {
-            // The contents of the lost journal groups are unknown.
-            return Err(OpenLogError::Damaged("the journal of its log has lost groups".to_owned()));
+        let (store, _report) = Store::open(world.clone(), config).await.map_err(classify_error)?;
+        // The contents of lost journal groups are unknown. Only the first start finds the loss in
+        // the journal, so the marker decides.
+        let marker = format!("log/{}", DataDir::UNREPORTED_LOSS_FILE);
+        if self.exists(&marker).await? {
+            let what = format!("the journal of its log has lost groups, as {marker} records");
+            return Err(OpenLogError::Damaged(what));
         }
         let snapshots = Snapshots::open(world, &self.config.dir).await.map_err(unusable)?;
         let classify = |error| match error {

@@ -25,6 +25,11 @@ pub(crate) enum Job {
         members: Members,
         bytes: Vec<u8>,
     },
+    /// Writes the damaged file of an existing snapshot again.
+    SnapshotFile {
+        index: u64,
+        bytes: Vec<u8>,
+    },
     /// Records the current quorum.
     Known(Quorum),
     /// Records the cluster's format level in the manifest.
@@ -82,6 +87,9 @@ impl Node {
                     self.links.send(message);
                 }
                 self.process_effects();
+            }
+            Job::SnapshotFile { index, bytes } => {
+                self.write_snapshot(index, &Bytes::from(bytes)).await?
             }
             Job::Snapshot { at, members, bytes } => {
                 // A snapshot received from the leader in the meantime supersedes this one.

@@ -208,7 +208,7 @@ async fn open(
 ) -> Result<OpenedDirectory, StartError> {
     let opened = if directory.ballot.cluster_id.is_empty() {
         let found =
-            bootstrap::find(world, me, (&config.quorum, &config.initial_state), links).await;
+            bootstrap::find(world, me, (directory.quorum(), &config.initial_state), links).await;
         if let Some(why) = formats::too_new(found.formats, formats::NEWEST) {
             return Err(StartError::Formats(why));
         }

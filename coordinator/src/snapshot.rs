@@ -93,11 +93,8 @@ pub(crate) fn encode(
 /// Fails if the file is truncated, corrupt or of an unknown version.
 pub(crate) fn decode(bytes: &[u8]) -> Result<Snapshot, Damaged> {
     let short = |_| Damaged("the data is truncated");
-    let (body, crc) = bytes.split_last_chunk::<4>().ok_or(Damaged("the data is truncated"))?;
-    if crc32c(body) != u32::from_le_bytes(*crc) {
-        return Err(Damaged("the checksum does not match"));
-    }
-    let mut rest = body.strip_prefix(MAGIC).ok_or(Damaged("the magic number is wrong"))?;
+    let mut rest =
+        checked_body(bytes)?.strip_prefix(MAGIC).ok_or(Damaged("the magic number is wrong"))?;
     if rest.try_get_u32_le().map_err(short)? != VERSION {
         return Err(Damaged("another release wrote it"));
     }
@@ -130,6 +127,13 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Snapshot, Damaged> {
     }
     let snapshot::Snapshot { version, records, .. } = reader.newest().ok_or(wrong)?;
     Ok(Snapshot { index, term, members, version, records })
+}
+
+/// A snapshot file without its checksum, if that matches.
+pub(crate) fn checked_body(bytes: &[u8]) -> Result<&[u8], Damaged> {
+    let (body, crc) = bytes.split_last_chunk::<4>().ok_or(Damaged("the data is truncated"))?;
+    let is_intact = crc32c(body) == u32::from_le_bytes(*crc);
+    is_intact.then_some(body).ok_or(Damaged("the checksum does not match"))
 }
 
 fn count(rest: &mut &[u8], most: usize) -> Result<usize, Damaged> {

@@ -70,6 +70,10 @@ impl RaftStorage {
         conf_state.set_voters(voters.to_vec());
         conf_state.set_learners(learners.to_vec());
         let offered = &mut self.0.borrow_mut().offered;
+        // The leader's snapshot may have been installed while this one was being written.
+        if index < offered.index {
+            return;
+        }
         (offered.index, offered.term) = (index, term);
         offered.set_conf_state(conf_state);
     }

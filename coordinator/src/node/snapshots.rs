@@ -16,6 +16,27 @@ impl Node {
             || state.bytes_since_snapshot >= bytes_max
     }
 
+    /// Handles a snapshot file that cannot be sent. If it is the newest, it is replaced: the quorum
+    /// may need the coordinator that waits for it, and then no other snapshot becomes due.
+    pub(crate) fn replace_snapshot(&self, index: u64) {
+        if index != self.snapshot_at.get() {
+            return;
+        }
+        tracing::error!(index, "the newest snapshot's file is damaged or missing; replacing it");
+        if self.state.borrow().last_applied.0 > index {
+            return self.begin_snapshot();
+        }
+        let (state, now_ms) = (self.state.borrow(), self.world.wall_ms());
+        let is_queued = self.jobs.borrow().iter().any(|it| matches!(it, Job::SnapshotFile { .. }));
+        if !is_queued
+            && let Ok(bytes) =
+                snapshot::encode(state.last_applied, &state.members, &state.image, now_ms)
+        {
+            self.jobs.borrow_mut().push_back(Job::SnapshotFile { index, bytes });
+            self.new_job.notify_one();
+        }
+    }
+
     /// Queues a snapshot of the current state, after which data needed only by older snapshots is
     /// deleted.
     pub(super) fn begin_snapshot(&self) {

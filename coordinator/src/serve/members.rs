@@ -14,6 +14,7 @@ use security::nodes::Node;
 use super::{Connection, RequestError, Response, head, identity_mismatch, plain};
 use crate::config::parse_member;
 use crate::members::Member;
+use crate::snapshot;
 
 impl Connection {
     pub(super) async fn snapshot_piece(&self, frame: &Frame<'_>) -> Result<Response, RequestError> {
@@ -25,6 +26,10 @@ impl Connection {
             Some((_, bytes)) => bytes,
             None => {
                 let read = controller.node.snapshots.read(request.index).await;
+                let read = read.map(|it| it.filter(|it| snapshot::checked_body(it).is_ok()));
+                if !matches!(read, Ok(Some(_))) {
+                    controller.node.replace_snapshot(request.index);
+                }
                 let read = read.map_err(|error| {
                     RequestError::Rejected(ErrorCode::KafkaStorageError, error.to_string())
                 })?;

@@ -342,3 +342,72 @@ fn wrong_directory_or_unlisted_id_fails_to_start() {
         assert!(error.contains("coordinator 3 is not in the quorum 1@"), "{error}");
     });
 }
+
+#[test]
+fn leader_replaces_a_damaged_snapshot_that_its_majority_needs() {
+    run_scenario(20, |sim, world| async move {
+        let quorum = Quorum::new(&sim, 3);
+        quorum.start_all(3);
+        let mut client = ControllerClient::new(&world, 3);
+        let leads = leader(&until_voters(&mut client, &[1, 2, 3]).await);
+        let followers: Vec<u32> = (1..=3).filter(|id| *id != leads).collect();
+        quorum.kill(followers[0]);
+        for level in 1..=100 {
+            client.decide(feature("test", level)).await;
+        }
+        world.sleep(Duration::from_secs(1)).await;
+        let disk = sim.disk(machine(leads));
+        for path in disk.files().iter().filter(|it| it.starts_with("/data/snapshots")) {
+            disk.flip(path, 20, 3).unwrap();
+        }
+        quorum.kill(followers[1]);
+        quorum.start(followers[0]);
+        client.decide(feature("last", 1)).await;
+        assert_eq!(image(&world, 3).await.feature("test"), Some(100));
+    });
+}
+
+#[test]
+fn first_coordinator_of_a_grown_quorum_rejoins_it_after_damage() {
+    run_scenario(21, |sim, world| async move {
+        let (alone, grown) = (Quorum::new(&sim, 1), Quorum::new(&sim, 3));
+        alone.start(1);
+        let mut client = ControllerClient::new(&world, 3);
+        client.decide(feature("test", 1)).await;
+        for id in [2, 3] {
+            grown.start(id);
+            world.sleep(Duration::from_secs(2)).await;
+            let member = format!("{id}@10.0.0.{id}:9500");
+            client.quorum(QuorumRequest { add: Some(&member), remove: None }).await;
+            until_voters(&mut client, &Vec::from_iter(1..=id)).await;
+        }
+        world.sleep(Duration::from_secs(1)).await;
+        alone.kill(1);
+        sim.disk(machine(1)).lose("/data/ballot").unwrap();
+        alone.start(1);
+        world.sleep(Duration::from_secs(10)).await;
+        grown.kill(2);
+        client.decide(feature("after", 1)).await;
+        assert_eq!(image(&world, 3).await.feature("test"), Some(1));
+    });
+}
+
+#[test]
+fn single_node_quorum_with_a_wiped_journal_file_fails_every_start() {
+    run_scenario(22, |sim, world| async move {
+        let quorum = Quorum::new(&sim, 1);
+        quorum.start(1);
+        ControllerClient::new(&world, 1).decide(feature("test", 1)).await;
+        quorum.kill(1);
+        let disk = sim.disk(machine(1));
+        let file = disk.files().into_iter().find(|it| it.ends_with("ring-1")).unwrap();
+        disk.plant(&file, &vec![0; disk.peek(&file).unwrap().len()]).unwrap();
+        for _ in 0..2 {
+            quorum.start(1);
+            world.sleep(Duration::from_secs(1)).await;
+            let why = quorum.ended(1).unwrap().unwrap_err();
+            assert!(why.contains("log/unreported-loss"), "{why}");
+            quorum.kill(1);
+        }
+    });
+}
