@@ -39,8 +39,7 @@ pub struct StoreConfig {
     /// Maximum bytes that a request may append after it has passed the backpressure check. Appends
     /// are rejected above `unflushed_bytes + request_bytes`.
     pub request_bytes: u64,
-    /// Whether lost journal groups create [`crate::DataDir::UNREPORTED_LOSS_FILE`] even in a
-    /// directory that no broker has registered.
+    /// Whether lost journal groups create [`crate::DataDir::UNREPORTED_LOSS_FILE`].
     pub marks_loss: bool,
     /// Memory for the key map of one compaction pass, in bytes.
     pub compaction_bytes: u64,

@@ -353,7 +353,8 @@ impl SegmentTail {
             self.outstanding.swap_remove(at);
         }
         let first = self.outstanding.iter().map(|it| it.start).min();
-        let flushed = first.unwrap_or(self.submitted);
+        // `submitted` is lower if an earlier write was withdrawn.
+        let flushed = first.map_or(self.submitted, |it| it.min(self.submitted));
         let advanced = flushed.saturating_sub(self.flushed);
         self.flushed += advanced;
         while self.marks.len() > 1 && self.marks[1].1 <= self.flushed {

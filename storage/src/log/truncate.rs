@@ -12,8 +12,9 @@ use std::rc::Rc;
 use protocol::batch::BatchHeader;
 use protocol::crc::crc32c;
 use protocol::offset::Offset;
+use runtime::ReadBlock;
 
-use crate::error::StoreError;
+use crate::error::{ReadError, StoreError};
 use crate::journal::entry::Entry;
 use crate::limits::{PAGE_BYTES, round_up};
 use crate::log::Log;
@@ -324,7 +325,12 @@ impl Log {
             let entry = entries[last];
             let region_end =
                 entries.get(last + 1).map_or(entries_end, |next| next.position - next.gap);
-            match self.truncate_region(store, base, (entry, region_end), to).await? {
+            let block = self.load(store, base, entry.position..region_end).await;
+            if self.segment_name(base) != Some(before.name()) {
+                // Compaction has replaced the segment.
+                return Ok(None);
+            }
+            match self.truncate_region(store, base, (entry, block), to)? {
                 Some(remains) => {
                     after.pending = entries[..last].to_vec();
                     after.pending.push(remains.entry);
@@ -343,16 +349,18 @@ impl Log {
     /// The part of an index region that remains below `to`, if any. An unreadable region fails the
     /// truncation: removing it would drop committed records, and with them transaction markers whose
     /// effects cannot be undone.
-    async fn truncate_region(
+    fn truncate_region(
         &self,
         store: &Rc<StoreInner>,
         base: i64,
-        (entry, region_end): (IndexEntry, u32),
+        (entry, block): (IndexEntry, Result<ReadBlock, ReadError>),
         to: i64,
     ) -> Result<Option<TruncatedRegion>, StoreError> {
-        let block = match self.load(store, base, entry.position..region_end).await {
+        let block = match block {
             Ok(block) if crc32c(&block) == entry.crc => block,
             Ok(_) => {
+                // Offsets below the log start offset are never marked as lost.
+                self.0.unreadable.set(true);
                 self.mark_lost(store, base + i64::from(entry.relative)..to, RecoveryRule::R4);
                 return Err(StoreError::Io(io::ErrorKind::InvalidData));
             }

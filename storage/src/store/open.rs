@@ -149,7 +149,7 @@ pub(crate) async fn recover(
     report_ending(&chain, &scan, report);
     let is_wiped = report_wiped_files(&inner, &scan, report);
     let damaged = !chain.gaps.is_empty() || replayed.damaged || is_wiped;
-    if report.lost_groups.is_some() && (manifest.registration > 0 || inner.config.marks_loss) {
+    if report.lost_groups.is_some() && inner.config.marks_loss {
         let (root, options) =
             (&inner.paths.root, OpenOptions { create: true, write: true, synchronous: false });
         let marked = async {

@@ -67,13 +67,13 @@ impl StoreInner {
             return Err(io::ErrorKind::Interrupted.into());
         }
         let lock = self.journal.superblock_lock.acquire(1).await;
-        self.rewrite_superblock(&lock, |next| {
+        let rewritten = self.rewrite_superblock(&lock, |next| {
             next.checkpoint = number;
             next.replay = anchor;
-        })
-        .await?;
-        drop(lock);
-        Ok(())
+        });
+        // Even a full disk allows no retry: some copies may already name this checkpoint, which a
+        // retry would replace with state that is not durable yet.
+        rewritten.await.map_err(io::Error::other)
     }
 }
 

@@ -333,7 +333,11 @@ fn start_direct(log: &Log, run: &Run, from: u32, to: u32) -> Option<(DirectWrite
         if tail.allocated < u64::from(to) {
             return None;
         }
-        let start = tail.submitted.min(round_down(from));
+        // Replay does not load extents, so older bytes can be partly missing from memory. They are
+        // then left out of the checksum; the journal still has the rest of them.
+        let oldest = tail.submitted.min(round_down(from));
+        let in_memory: usize = tail.bytes(oldest..from).map(<[u8]>::len).sum();
+        let start = if in_memory == (from - oldest) as usize { oldest } else { round_down(from) };
         let mut headers = Vec::new();
         let mut crc = tail.crc(0, start..from);
         let mut at = from;
@@ -356,10 +360,10 @@ fn start_direct(log: &Log, run: &Run, from: u32, to: u32) -> Option<(DirectWrite
         // Include older unwritten bytes. Bytes that the flusher already wrote are written again,
         // because they may not be synced.
         let (range, pieces) = tail.submit_from(start, end);
-        debug_assert_eq!(crc, tail.crc(0, range.clone()));
+        debug_assert_eq!(crc, tail.crc(0, start..end));
         let mut entry = Vec::with_capacity(EXTENT_FIXED + 8 + headers.len());
         put_header(&mut entry, 2, 0, EXTENT_FIXED + headers.len());
-        for field in [run.log, range.start, from, end, crc] {
+        for field in [run.log, start, from, end, crc] {
             entry.put_u32(field);
         }
         entry.put_count(headers.len() / HEADER_BYTES);

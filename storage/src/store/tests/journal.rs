@@ -68,6 +68,39 @@ fn r4_log_whose_checkpointed_end_is_lost_accepts_appends() {
 }
 
 #[test]
+fn a_direct_write_after_a_replayed_one_is_no_torn_tail() {
+    let write = async |world: World| {
+        let (store, _) = open(&world).await;
+        let log = create(&store, 0).await;
+        append(&store, &log, 200_000).await;
+        append(&store, &log, 200_000).await;
+        store.flush().await.unwrap();
+        // The flusher writes this batch without a checkpoint, so replay loads it into memory.
+        append(&store, &log, 20_000).await;
+        log.flush_completely(&store.0).await.unwrap();
+        append(&store, &log, 200_000).await;
+        store.close().await.unwrap();
+        let config = StoreConfig { cache_bytes: 64 << 20, ..config() };
+        let (store, _) = Store::open(world.clone(), config).await.unwrap();
+        let (log, mut batches) = (store.log(partition(0)).unwrap(), 4);
+        while store.stats().direct_bytes == 0 {
+            append(&store, &log, 70_000).await;
+            batches += 1;
+        }
+        assert_eq!(batches, 6);
+    };
+    crash_scenario(
+        write,
+        |_disk| {},
+        async |world| {
+            let (store, report) = open(&world).await;
+            assert_eq!(report.discarded_groups, 0, "{report:?}");
+            assert_eq!(read_all(&store.log(partition(0)).unwrap()).await, (6, vec![]));
+        },
+    );
+}
+
+#[test]
 fn r3_damaged_group_above_durable_position_is_torn_tail() {
     let damage = |disk: &SimDisk| disk.flip(RING, 11 * 4096 + 200, 3).unwrap();
     crash_scenario(
