@@ -149,7 +149,9 @@ impl ControllerLink {
                 Err(ChangeError::QuorumRecovered) => {
                     tracing::info!("the quorum was recovered during the start; registering again");
                 }
-                joined => break joined?,
+                Ok(None) => {}
+                Ok(Some(logs)) => break logs,
+                Err(error) => return Err(error),
             }
         };
         let owners = inventory::adopt(shard, tail.image(), logs_on_disk).await?;

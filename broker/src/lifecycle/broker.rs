@@ -429,6 +429,7 @@ fn store_config(context: &ShardContext, shared: &Shared) -> StoreConfig {
         // Unflushed data is already in the cache; the remainder is for journal groups and reads.
         cache_bytes: share - share / 8,
         unflushed_bytes,
+        marks_loss: true,
         request_bytes: shared.config.limits.request_max_bytes.into(),
         retention_interval: settings::retention_interval(&shared.config.kafka_settings),
         producers_max: shared.config.limits.producers_max,

@@ -249,6 +249,7 @@ async fn change_shards(
         journal_bytes: config.journal_bytes,
         cache_bytes: config.memory_bytes,
         tuning: config.tuning,
+        marks_loss: true,
         ..StoreConfig::new(directory.path(), ShardId(0))
     };
     let storage_shards = config.storage_shards_of(index);

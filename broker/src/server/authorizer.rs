@@ -127,6 +127,26 @@ impl Authorizer {
             || image.topic(topic).is_none_or(|topic| self.authorize_topic(operation, topic))
     }
 
+    /// Like [`Self::authorize_topic_id`], for a request that goes to the partition's shard. That
+    /// shard may be ahead of `image` or behind it, so an unknown id must not reach it unchecked.
+    ///
+    /// # Errors
+    /// `TopicAuthorizationFailed` or `UnknownTopicId`.
+    pub(crate) fn check_topic_id(
+        &self,
+        operation: Operation,
+        image: &Image,
+        topic: TopicId,
+    ) -> Result<(), ErrorCode> {
+        if self.0.is_none() {
+            return Ok(());
+        }
+        let topic = image.topic(topic).ok_or(ErrorCode::UnknownTopicId)?;
+        self.authorize_topic(operation, topic)
+            .then_some(())
+            .ok_or(ErrorCode::TopicAuthorizationFailed)
+    }
+
     /// Returns the topics in `names` on which `operation` is denied, whether or not they exist.
     pub(crate) async fn unauthorized_topics<'a>(
         &self,

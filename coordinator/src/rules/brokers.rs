@@ -47,6 +47,19 @@ impl Draft<'_> {
         let has_directories = !self.image.directories(broker).is_empty();
         let is_older_copy = record.epoch < record.served && !has_directories;
         let is_replaced = known.is_none();
+        // Only a prefix of a large decision may be committed, and a retry would find the new
+        // directory id already known. So the loss is recorded before that id.
+        if is_replaced && !mutation::on(Bug::LastReplicaTrusted) {
+            let is_electable = |it: &super::Partition| {
+                it.in_sync.contains(&broker) || it.eligible.contains(&broker)
+            };
+            for policy in self.policies_where(is_electable) {
+                self.update_partition(policy, |partition| {
+                    partition.in_sync.retain(|it| *it != broker);
+                    partition.eligible.retain(|it| *it != broker);
+                });
+            }
+        }
         let is_survivor =
             record.epoch > 0 && generation(record.epoch) < generation(self.image.version().get());
         let epoch = self.image.version().plus(1).get();

@@ -21,12 +21,12 @@ const LOGS_PER_COMMAND: usize = 5_000;
 
 impl ControllerLink {
     /// Registers the broker and fetches the metadata up to its registration. Returns the logs in
-    /// the data directory.
+    /// the data directory, or `None` if the broker must join again.
     pub(super) async fn join(
         &self,
         shard: &Rc<Shard>,
         tail: &mut MetadataTail,
-    ) -> Result<Vec<inventory::ShardInventory>, ChangeError> {
+    ) -> Result<Option<Vec<inventory::ShardInventory>>, ChangeError> {
         self.catch_up(shard, tail, None).await?;
         self.reject_undeclared_replacements(shard, tail.image()).await;
         self.require_directory_support(shard, tail).await?;
@@ -71,6 +71,15 @@ impl ControllerLink {
             )
             .await?;
         }
+        // A late copy of the registration makes the controller ignore the reports above. The next
+        // step would then erase the evidence that a directory is an older copy.
+        if tail.image().broker(self.record.broker).is_none_or(|it| it.epoch != epoch) {
+            tracing::info!(
+                epoch,
+                "the registration was replaced during the start; registering again"
+            );
+            return Ok(None);
+        }
         self.persisted.update(shard, tail.image(), Some(self.record.broker)).await?;
         // From now on, a directory with an earlier registration is an older copy.
         self.report_directories(shard, tail).await?;
@@ -90,7 +99,7 @@ impl ControllerLink {
                 "a directory is offline because it is not in log-dirs"
             );
         }
-        Ok(logs_on_disk)
+        Ok(Some(logs_on_disk))
     }
 
     /// Keeps an empty mount point, or a disk that was replaced earlier, from passing for a new

@@ -311,11 +311,12 @@ impl Shard {
                 .any(|it| *it == self.node.broker_id)
             && due.is_some_and(|it| begun.next() < Some(it.epoch));
         let kept = if is_outdated { committed_offset(log) } else { Offset::MAX };
-        // A damaged log that cannot be truncated is emptied. If another replica is in sync, this one
-        // must leave the ISR first, which its report of the loss brings about.
+        // A damaged log that cannot be truncated is emptied, but not while it could be elected over
+        // another replica. Its report of the loss ends that.
         let own_id = self.node.broker_id;
-        let may_empty = log.has_lost_data()
-            && (!assignment.in_sync.contains(&own_id) || assignment.in_sync.len() == 1);
+        let is_electable =
+            assignment.in_sync.contains(&own_id) || assignment.eligible.contains(&own_id);
+        let may_empty = log.has_lost_data() && (!is_electable || *assignment.in_sync == [own_id]);
         self.tiering.restarting.borrow_mut().insert(id);
         let (shard, log) = (Rc::clone(self), log.clone());
         self.world.spawn(TaskClass::Serve, async move {

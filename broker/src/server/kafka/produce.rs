@@ -232,6 +232,7 @@ pub(in crate::server) async fn verify_partitions<'a>(
         let header = records.and_then(BatchHeader::peek);
         let header = header.filter(|it| it.attributes().has(Attributes::TRANSACTIONAL));
         // Skip the other batches; the append reports their errors.
+        let target = target.filter(|(topic, _)| !metadata::topic_name::is_internal(&topic.name));
         let Some((header, (topic, index))) = header.zip(target) else { continue };
         let producer = ProducerId::new(header.producer_id());
         producers.extend(producer.zip(ProducerEpoch::new(header.producer_epoch())));

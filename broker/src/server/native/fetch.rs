@@ -21,9 +21,9 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<EncodedResponse, Nat
     shard.metrics.add(Count::FetchRequests, 1);
     let body = FetchRequestView::read(&request.frame)?;
     let image = shard.view.image();
-    let may_read = |topic| request.authorizer.authorize_topic_id(Operation::Read, &image, topic);
-    let rejected: Vec<bool> =
-        body.entries().map(|entry| !may_read(entry.partition.topic)).collect();
+    let check = |topic| request.authorizer.check_topic_id(Operation::Read, &image, topic).err();
+    let rejected: Vec<Option<ErrorCode>> =
+        body.entries().map(|entry| check(entry.partition.topic)).collect();
     let fetches: Vec<PartitionFetch> = body
         .entries()
         .map(|entry| PartitionFetch {
@@ -47,22 +47,23 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<EncodedResponse, Nat
         client_quotas.limit_fetch(shard.world.now(), &mut bounds);
     }
     let client = &request.connection.client;
-    let (mut fetched, permit): (Vec<PartitionFetchResult>, _) = if rejected.contains(&true) {
-        let allowed = fetches.iter().zip(&rejected).filter(|(_, rejected)| !**rejected);
-        let allowed: Vec<PartitionFetch> = allowed.map(|(fetch, _)| *fetch).collect();
-        // Report authorization errors without waiting.
-        let bounds = FetchLimits { max_wait: Duration::ZERO, ..bounds };
-        let (read, permit) = read::read(shard, &allowed, bounds, client).await;
-        let mut read = read.into_iter();
-        let unauthorized = || PartitionFetchResult::error(ErrorCode::TopicAuthorizationFailed);
-        let mut one = |rejected: &bool| match rejected {
-            true => unauthorized(),
-            false => read.next().unwrap_or_else(unauthorized),
+    let (mut fetched, permit): (Vec<PartitionFetchResult>, _) =
+        if rejected.iter().any(Option::is_some) {
+            let allowed = fetches.iter().zip(&rejected).filter(|(_, rejected)| rejected.is_none());
+            let allowed: Vec<PartitionFetch> = allowed.map(|(fetch, _)| *fetch).collect();
+            // Report authorization errors without waiting.
+            let bounds = FetchLimits { max_wait: Duration::ZERO, ..bounds };
+            let (read, permit) = read::read(shard, &allowed, bounds, client).await;
+            let mut read = read.into_iter();
+            let unauthorized = || PartitionFetchResult::error(ErrorCode::TopicAuthorizationFailed);
+            let mut one = |rejected: &Option<ErrorCode>| match rejected {
+                Some(code) => PartitionFetchResult::error(*code),
+                None => read.next().unwrap_or_else(unauthorized),
+            };
+            (rejected.iter().map(&mut one).collect(), permit)
+        } else {
+            read::read(shard, &fetches, bounds, client).await
         };
-        (rejected.iter().map(&mut one).collect(), permit)
-    } else {
-        read::read(shard, &fetches, bounds, client).await
-    };
     if request.authorizer.is_enabled() {
         // The client may have lost access while the fetch waited.
         let (authorizer, image) = (&request.authorizer, shard.view.image());

@@ -17,21 +17,19 @@ pub(super) async fn list(request: &Request<'_>) -> Result<EncodedResponse, Nativ
     let body = ListOffsetsRequestView::read(&request.frame)?;
     let committed = body.read_committed();
     let image = request.shard.view.image();
-    let is_allowed =
-        |topic| request.authorizer.authorize_topic_id(Operation::Describe, &image, topic);
-    let allowed: Vec<bool> =
-        body.entries().map(|entry| is_allowed(entry.partition.topic)).collect();
-    let queries = body.entries().zip(&allowed).map(|(entry, is_allowed)| {
+    let check = |topic| request.authorizer.check_topic_id(Operation::Describe, &image, topic);
+    let allowed: Vec<Result<(), ErrorCode>> =
+        body.entries().map(|entry| check(entry.partition.topic)).collect();
+    let queries = body.entries().zip(&allowed).map(|(entry, allowed)| {
         let (epoch, spec) = (entry.leader_epoch, offset_spec(entry.timestamp));
-        (is_allowed.then_some(entry.partition), OffsetQuery { epoch, spec, committed })
+        (allowed.is_ok().then_some(entry.partition), OffsetQuery { epoch, spec, committed })
     });
     let results = scatter::each_concurrently(request.shard, queries.collect(), look_up).await;
     let outcomes: Vec<ListOffsetsOutcome> = body
         .entries()
         .zip(results.into_iter().zip(allowed))
-        .map(|(entry, (result, is_allowed))| {
-            let rejected = Err(ErrorCode::TopicAuthorizationFailed);
-            let result = if is_allowed { result } else { rejected };
+        .map(|(entry, (result, allowed))| {
+            let result = allowed.and(result);
             let error = result.err().map(|code| not_found(&image, entry.partition, code));
             let found = result.unwrap_or(OffsetAndTimestamp::NONE);
             ListOffsetsOutcome {

@@ -87,9 +87,8 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<RequestOutcome, Nati
     };
     for (partition, batch) in body.batches() {
         partitions.push(partition);
-        let allowed =
-            request.authorizer.authorize_topic_id(Operation::Write, &image, partition.topic);
-        let rejected = rejected.or((!allowed).then_some(ErrorCode::TopicAuthorizationFailed));
+        let allowed = request.authorizer.check_topic_id(Operation::Write, &image, partition.topic);
+        let rejected = rejected.or(allowed.err());
         match (rejected, errors.get(partitions.len() - 1)) {
             (Some(code), _) => produce.reject(with_message(code)),
             (None, Some(Some(error))) => produce.reject(error.clone()),
