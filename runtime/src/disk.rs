@@ -393,7 +393,8 @@ impl File {
         }
     }
 
-    /// Preallocates the first `count` bytes, extending the file if it is shorter.
+    /// Extends a shorter file to `count` bytes and preallocates the new part. In any case, the
+    /// kernel first waits for the file's direct writes that are in flight.
     ///
     /// # Errors
     /// `StorageFull` if there is not enough free space, or any I/O error.

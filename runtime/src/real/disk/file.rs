@@ -217,11 +217,17 @@ impl File {
             return Ok(());
         }
         let count = offset(count)?;
-        self.call(move |file| {
+        // XFS needs free space for the whole range, even for blocks that the file already has.
+        let length = offset(self.len()?)?;
+        let (start, bytes) = if length < count { (length, count - length) } else { (0, 1) };
+        let allocated = self.call(move |file| {
             // SAFETY: the call takes no pointers, and `call` keeps the descriptor open.
-            unsafe { libc::fallocate(file, 0, 0, count) }
-        })
-        .await
+            unsafe { libc::fallocate(file, 0, start, bytes) }
+        });
+        match allocated.await {
+            Err(error) if length >= count && error.kind() == io::ErrorKind::StorageFull => Ok(()),
+            outcome => outcome,
+        }
     }
 
     pub(crate) async fn truncate(&self, count: u64) -> io::Result<()> {
