@@ -129,7 +129,11 @@ impl SegmentTail {
             self.journaled <= self.append_at,
             "journaled is beyond the append position: {self:?}"
         );
-        let ends_with_memory = self.chunks.back().is_none_or(|entry| entry.end() == self.append_at);
+        // After replay, an extent may follow the last chunk.
+        let ends_with_memory = self.chunks.back().is_none_or(|entry| {
+            entry.end() == self.append_at
+                || entry.end() < self.append_at && self.append_at == round_down(self.append_at)
+        });
         debug_assert!(
             ends_with_memory,
             "the last chunk does not end at the append position: {self:?}"

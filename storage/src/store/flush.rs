@@ -161,14 +161,14 @@ impl StoreInner {
     fn fullest(&self, depth: FlushDepth) -> Vec<Log> {
         let by_id = self.by_id.borrow();
         let dirty = self.memory.dirty.borrow();
-        let mut candidates: Vec<(u32, &Log)> = dirty
+        let mut candidates: Vec<(u64, &Log)> = dirty
             .iter()
             .filter_map(|(_, id)| by_id.get(id))
             .map(|log| (log.writable(matches!(depth, FlushDepth::Everything)), log))
             .filter(|(bytes, _)| *bytes > 0)
             .collect();
         let unflushed = self.memory.unflushed.get();
-        let all: u64 = candidates.iter().map(|(bytes, _)| u64::from(*bytes)).sum();
+        let all: u64 = candidates.iter().map(|(bytes, _)| bytes).sum();
         if all < unflushed / 2 && !self.health.disk_full.get() {
             return Vec::new();
         }
@@ -176,9 +176,9 @@ impl StoreInner {
         let wanted = u64::from(ROUND_BYTES).min(excess + self.config.unflushed_bytes / 16);
         candidates.sort_unstable_by_key(|(bytes, log)| (std::cmp::Reverse(*bytes), log.id()));
         let mut bytes = 0;
-        let enough = |it: &&(u32, &Log)| {
+        let enough = |it: &&(u64, &Log)| {
             let more = bytes < wanted;
-            bytes += u64::from(it.0);
+            bytes += it.0;
             more
         };
         candidates
@@ -232,8 +232,8 @@ impl StoreInner {
             let (mut bytes, mut files_bytes) = (0, 0);
             let piece = if self.is_paced(depth) { self.piece_bytes() } else { usize::MAX };
             let fits = |log: &&Log| {
-                let fits = bytes < ROUND_BYTES && files_bytes < piece;
-                bytes = log.unsubmitted_bytes().saturating_add(bytes);
+                let fits = bytes < u64::from(ROUND_BYTES) && files_bytes < piece;
+                bytes += log.unsubmitted_bytes();
                 files_bytes += if log.needs_dir() { NEW_FILE_BYTES } else { 0 };
                 fits
             };

@@ -131,6 +131,10 @@ impl StoreInner {
         let length = file.len().await?;
         let upto = u64::from(upto);
         let allocated = if length >= upto {
+            // This waits for direct writes of a killed process, which could overwrite new records.
+            if log.allocated_segment().get() != Some(base) {
+                file.allocate(length).await?;
+            }
             length
         } else {
             // Preallocate half the current size, up to a limit. Slow logs stay small, and the
@@ -140,6 +144,7 @@ impl StoreInner {
             file.allocate(wanted).await?;
             wanted
         };
+        log.allocated_segment().set(Some(base));
         Ok(SegmentReservation { file, allocated, dirs_to_sync })
     }
 

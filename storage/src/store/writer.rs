@@ -222,8 +222,15 @@ fn build(inner: &Rc<StoreInner>, pending_group: PendingGroup) -> EncodedGroup {
     let rows_before = std::mem::take(&mut inner.journal.ring.borrow_mut().rows);
     let table_bytes = rows_before.len() * TABLE_ROW_BYTES;
     let items = pending_group.items.len();
+    // An extent of tiny batches is longer than its run: it has their headers and a partial block.
+    let extent_bytes = pending_group.items.iter().map(|item| match item {
+        GroupItem::Run(it) if it.to - it.from >= BLOCK_BYTES => BLOCK_BYTES as usize + 128,
+        _ => 0,
+    });
+    let bytes_max =
+        GROUP_HEADER_BYTES + table_bytes + pending_group.bytes + extent_bytes.sum::<usize>();
     let mut encoded = EncodedGroup {
-        chunk: inner.world.chunk(GROUP_HEADER_BYTES + table_bytes + pending_group.bytes + 512),
+        chunk: inner.world.chunk(bytes_max + 512),
         payload_bytes: 0,
         all_bytes: pending_group.bytes,
         foreground_bytes: 0,
@@ -321,7 +328,8 @@ fn add_run(
         encoded.foreground_bytes += u64::from(to - from);
     }
     encoded.rows.push(TableRow { log: run.log, first: run.first, next: run.next });
-    encoded.marks.push((log.clone(), run.segment, start, to));
+    // The mark includes the extent: until it is flushed, only this journal group describes it.
+    encoded.marks.push((log.clone(), run.segment, from, to));
     encoded.runs.push(InFlightRun { log, segment: run.segment, to, next: run.next });
 }
 

@@ -16,9 +16,14 @@ impl Replay {
     /// Finalizes and validates every log.
     pub(super) fn finish(&mut self, report: &mut RecoveryReport) {
         let logs: Vec<Log> = self.inner.by_id.borrow().values().cloned().collect();
+        // Replay drops chunks without subtracting them, so count them again.
+        let mut cached = 0;
         for log in logs {
             self.finish_log(&log, report);
+            cached += log
+                .with_tails(|tails| tails.iter().map(|it| it.cached_bytes() as u64).sum::<u64>());
         }
+        self.inner.memory.cached.set(cached);
     }
 
     fn finish_log(&mut self, log: &Log, report: &mut RecoveryReport) {
