@@ -126,6 +126,8 @@ pub(crate) struct Mix {
     pub(crate) has_low_limits: bool,
     /// Whether an operator checks health and lag, deletes offsets and redrives during the faults.
     pub(crate) has_tools: bool,
+    /// Whether some values exceed a journal group or file, and are appended without a copy.
+    pub(crate) has_huge_values: bool,
 }
 
 impl Mix {
@@ -133,12 +135,13 @@ impl Mix {
     pub(crate) fn draw(machines: &mut Machines, seeded: &mut SeededRng) -> Self {
         machines.is_before_disk_states = seeded.chance(8);
         machines.is_paced = seeded.chance(9);
-        // These six are not drawn from `seeded`, which would change the schedules in `seeds.txt`.
+        // These seven are not drawn from `seeded`, which would change the schedules in `seeds.txt`.
         let has_stale_consumer = machines.sim.seed() % 4 == 3;
         let loses_writes = machines.sim.seed().is_multiple_of(3);
         let has_stale_metadata = machines.sim.seed() % 5 == 1;
         let has_tools = matches!(machines.sim.seed() % 11, 1 | 2);
         machines.has_low_limits = machines.sim.seed() % 7 == 6;
+        let has_huge_values = matches!(machines.sim.seed() % 17, 6 | 7) && !machines.has_low_limits;
         if machines.sim.seed().is_multiple_of(5) {
             machines.write_cache = WriteCache::Volatile;
         }
@@ -200,6 +203,7 @@ impl Mix {
             has_stale_metadata,
             has_low_limits,
             has_tools,
+            has_huge_values,
         }
     }
 

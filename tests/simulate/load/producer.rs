@@ -19,6 +19,8 @@ const DELIVERY: Duration = Duration::from_secs(40);
 const KEYS: u64 = 4;
 /// A value of this size bypasses the journal and goes directly to the segment.
 const LARGE: u64 = 9 << 10;
+/// The last size is appended without a copy, from the second such request on a connection.
+const HUGE: [u64; 5] = [20 << 10, 40 << 10, 140 << 10, 270 << 10, 270 << 10];
 
 /// Writes to random partitions until the client stops.
 ///
@@ -139,6 +141,8 @@ impl Writer {
         });
         let (id_bytes, key) = (id.to_be_bytes(), key.to_be_bytes());
         let padding = if self.seeded.chance(3) { LARGE } else { self.seeded.below(600) };
+        let is_huge = self.load.mix().has_huge_values && self.seeded.chance(10);
+        let padding = if is_huge { pick(&mut self.seeded, &HUGE) } else { padding };
         let mut value = id_bytes.to_vec();
         value.resize(value.len() + padding as usize, b'.');
         let headers = [Header { key: b"id", value: Some(&id_bytes) }];
