@@ -7,6 +7,7 @@
 //! the resyncs of mirrors (decisions 0041 to 0043).
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -22,8 +23,8 @@ use metadata::recovery::{
 };
 use protocol::mutation::{self, Bug};
 use protocol::{LeaderEpoch, Offset, formats};
-use runtime::ShardId;
-use runtime::sync::Semaphore;
+use runtime::sync::{Semaphore, oneshot};
+use runtime::{ShardId, TaskClass};
 
 use crate::controller_client::decide::ChangeError;
 use crate::partitions::replicate::METADATA_LAG_MAX;
@@ -45,11 +46,13 @@ pub(super) struct MarkerFile {
     /// The file's records, and the last metadata version that had just these. `None` until the file
     /// has been read.
     saved: RefCell<Option<(Offset, Vec<Record>)>>,
+    /// The copies that are being written, possibly by a write that has timed out.
+    writing: Rc<RefCell<BTreeSet<PathBuf>>>,
 }
 
 impl MarkerFile {
     pub(super) fn new() -> Self {
-        Self { lock: Semaphore::new(1), saved: RefCell::new(None) }
+        Self { lock: Semaphore::new(1), saved: RefCell::new(None), writing: Rc::default() }
     }
 
     async fn update(&self, shard: &Rc<Shard>) -> Result<(), ChangeError> {
@@ -91,7 +94,7 @@ impl MarkerFile {
                 version,
                 records: records.clone(),
             };
-            write_copies(shard, &file.encode()).await?;
+            write_copies(shard, &self.writing, &file.encode()).await?;
         }
         self.saved.replace(Some((version, records)));
         Ok(())
@@ -106,11 +109,26 @@ async fn paths(shard: &Rc<Shard>) -> Vec<PathBuf> {
     usable.map(|(dir, _)| dir.join(FILE_NAME)).collect()
 }
 
-/// Succeeds if one copy was written.
-async fn write_copies(shard: &Rc<Shard>, bytes: &[u8]) -> Result<(), ChangeError> {
-    let (disk, mut result) = (shard.world.disk(), Err(io::Error::other("no directory is usable")));
+/// Succeeds if one copy was written. A write that times out still occupies a thread and the
+/// temporary file, so its directory is skipped until it ends.
+async fn write_copies(
+    shard: &Rc<Shard>,
+    writing: &Rc<RefCell<BTreeSet<PathBuf>>>,
+    bytes: &[u8],
+) -> Result<(), ChangeError> {
+    let mut result = Err(io::Error::other("no directory is usable"));
     for path in paths(shard).await {
-        let write = disk.replace(path, bytes.to_vec());
+        if !writing.borrow_mut().insert(path.clone()) {
+            continue;
+        }
+        let (disk, bytes, writing) = (shard.world.disk(), bytes.to_vec(), Rc::clone(writing));
+        let (sender, receiver) = oneshot();
+        shard.world.spawn(TaskClass::Serve, async move {
+            let written = disk.replace(path.clone(), bytes).await;
+            writing.borrow_mut().remove(&path);
+            drop(sender.send(written));
+        });
+        let write = async { receiver.await.unwrap_or(Err(io::ErrorKind::Interrupted.into())) };
         result = result.or(match shard.has_several_directories() {
             true => shard
                 .world
