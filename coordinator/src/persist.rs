@@ -89,7 +89,7 @@ impl Node {
                 self.process_effects();
             }
             Job::SnapshotFile { index, bytes } => {
-                self.write_snapshot(index, &Bytes::from(bytes)).await?
+                self.write_snapshot(index, &Bytes::from(bytes)).await?;
             }
             Job::Snapshot { at, members, bytes } => {
                 // A snapshot received from the leader in the meantime supersedes this one.

@@ -9,6 +9,7 @@
 //! segments is replaced separately, in order. After a crash some sets may be replaced and others
 //! not, and the next pass starts over. Readers of an old segment keep the file they have open.
 
+mod dirty;
 mod keys;
 mod output;
 mod plan;
@@ -32,10 +33,9 @@ use crate::log::state::SegmentState;
 use crate::log::transactions::AbortedIndex;
 use crate::log::{CompactionBounds, EmptiedMarkers, Log, offset};
 use crate::segment::SegmentName;
-use crate::segment::walk::PositionedBatch;
 use crate::store::round::FlushDepth;
 use crate::store::{StoreInner, count};
-use keys::{KeyMap, KeyMapFull};
+use keys::KeyMap;
 use output::SegmentWriter;
 use plan::CompactionBacklog;
 use scan::Throttle;
@@ -364,67 +364,6 @@ fn bases(group: &[SegmentState]) -> Range<i64> {
 }
 
 impl CompactionPass<'_> {
-    /// Builds the key map from the dirty range. Returns the offset up to which the map covers all
-    /// keys.
-    async fn build_key_map(
-        &mut self,
-        segments: &[SegmentState],
-        dirty: Range<i64>,
-    ) -> Result<i64, CompactionError> {
-        for segment in segments.iter().filter(|it| it.end > dirty.start) {
-            let mut at = segment.base.max(dirty.start);
-            while at < segment.end {
-                let regions = scan::read(self.log, segment, at, &self.pace).await?;
-                count(&self.store.counters.compact_in_bytes, regions.block.len() as u64);
-                for placed in regions.batches() {
-                    if placed.next_offset() <= at {
-                        continue;
-                    }
-                    self.keys_end = placed.next_offset();
-                    if self.add_keys(&placed, dirty.start).await.is_err() {
-                        let upto = placed.header.base_offset();
-                        let more = upto > dirty.start;
-                        return if more { Ok(upto) } else { Err(CompactionError::TooLarge) };
-                    }
-                    self.store.world.yield_if_needed().await;
-                }
-                at = regions.end_offset;
-                self.pace.pause(self.store).await?;
-            }
-        }
-        Ok(dirty.end)
-    }
-
-    /// Adds a batch's keys at or above offset `from` to the key map.
-    async fn add_keys(
-        &mut self,
-        placed: &PositionedBatch<'_>,
-        from: i64,
-    ) -> Result<(), KeyMapFull> {
-        let Ok(batch) = RawBatch(placed.bytes).check() else { return Ok(()) };
-        if batch.is_control() || batch.record_count() == 0 || self.is_aborted(&batch) {
-            return Ok(());
-        }
-        let decompressed;
-        let section = match batch.compression() {
-            Compression::None => batch.record_bytes(),
-            Compression::Gzip | Compression::Snappy | Compression::Lz4 | Compression::Zstd => {
-                // A batch that cannot be decompressed is kept unchanged.
-                let Some(bytes) = scan::decompress_records(self.store, &batch).await else {
-                    return Ok(());
-                };
-                decompressed = bytes;
-                &decompressed
-            }
-        };
-        let records = protocol::batch::records::Records::new(batch.header(), section);
-        for record in records.map_while(Result::ok).filter(|it| it.offset >= from) {
-            let Some(key) = record.key else { continue };
-            self.keys.put(key, record.offset)?;
-        }
-        Ok(())
-    }
-
     /// Writes the retained records of the adjacent segments in `group` as one new segment.
     async fn write(&mut self, group: &[SegmentState]) -> Result<SegmentState, CompactionError> {
         let (Some(first), Some(last)) = (group.first(), group.last()) else {

@@ -78,7 +78,8 @@ struct Shared {
     checks_left: Cell<u8>,
     /// The base offset of the last segment whose file this process has allocated space in.
     allocated_segment: Cell<Option<i64>>,
-    /// The journal group of the last `Quarantine` entry; `u64::MAX` if the store could not write it.
+    /// The journal group of the last `Quarantine` entry; `u64::MAX` if the store could not write
+    /// it.
     last_loss_sequence: Cell<u64>,
     /// Whether the log's directory exists. The directory may not be durable yet.
     dir_made: Cell<bool>,
@@ -515,25 +516,6 @@ impl Log {
                 || tail.sealed && state.segment(tail.base).is_some_and(|it| !it.pending.is_empty())
         };
         tails.iter().filter(needs_flush).map(|tail| tail.base).collect()
-    }
-
-    /// See the field of the same name.
-    pub(crate) fn allocated_segment(&self) -> &Cell<Option<i64>> {
-        &self.0.allocated_segment
-    }
-
-    /// Number of bytes whose segment write has not been submitted. After replay this includes
-    /// extents, so it can exceed 4 GiB.
-    pub(crate) fn unsubmitted_bytes(&self) -> u64 {
-        let tails = self.0.tails.borrow();
-        tails.iter().map(|tail| u64::from(tail.append_at.saturating_sub(tail.submitted))).sum()
-    }
-
-    /// Bytes that are in the journal but not yet submitted for a segment write. Counts only whole
-    /// blocks unless `all` is set.
-    pub(crate) fn writable(&self, all: bool) -> u64 {
-        let tails = self.0.tails.borrow();
-        tails.iter().map(|tail| u64::from(tail.writable(all).saturating_sub(tail.submitted))).sum()
     }
 
     /// Returns the segment, position and bytes to copy to a new journal group

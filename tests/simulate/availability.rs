@@ -98,7 +98,7 @@ pub(crate) async fn check(operator: &mut Operator<'_>, action: Action) {
                 return;
             }
             let limit = REPLACED_WITHIN + removed_within + RETRIED_WITHIN;
-            // A move within the leader starts an epoch, in which each follower's lag begins anew.
+            // A move within the leader starts an epoch, which resets each follower's lag.
             let is_new = observer.epochs.values().any(|it| world.now().since(it.since) < limit);
             let limit = if is_new { 4 * limit } else { limit };
             assert!(passed < limit, "no write to {due:?} succeeds within {limit:?}: {topics:?}");

@@ -142,18 +142,7 @@ impl ControllerLink {
             mutation_quota: Quota::new(changes, quota::BURST),
         });
         let mut tail = MetadataTail::default();
-        let logs_on_disk = loop {
-            match link.join(shard, &mut tail).await {
-                // The first metadata came from a coordinator of the old quorum. No shard has
-                // applied it, so the broker only has to register again.
-                Err(ChangeError::QuorumRecovered) => {
-                    tracing::info!("the quorum was recovered during the start; registering again");
-                }
-                Ok(None) => {}
-                Ok(Some(logs)) => break logs,
-                Err(error) => return Err(error),
-            }
-        };
+        let logs_on_disk = link.join(shard, &mut tail).await?;
         let owners = inventory::adopt(shard, tail.image(), logs_on_disk).await?;
         let mut new_replicas = NewReplicas::default();
         new_replicas

@@ -150,7 +150,8 @@ fn skip_gap(
     Err(Unavailable::Failed)
 }
 
-/// Whether objects that the metadata does not list yet may hold the records just below the local log.
+/// Whether objects that the metadata does not list yet may hold the records just below the local
+/// log.
 pub(crate) fn has_unsearched_gap(shard: &Shard, log: &Log) -> bool {
     let (id, local_start) = (log.partition(), log.log_start_offset().get());
     let end = remote_log(shard, id).and_then(|it| it.end());

@@ -57,6 +57,9 @@ mod writer;
 
 /// How long a connection handles requests that have already arrived before it yields.
 const PIPELINE_TIME_MAX: Duration = Duration::from_millis(2);
+/// A broker's requests up to this size do not count against `request-memory-bytes`. It is enough
+/// for a follower's positions in about 70,000 partitions.
+const UNCOUNTED_BROKER_REQUEST_BYTES: usize = 4 << 20;
 /// Smaller responses do not count against `response-memory-bytes`. `connection-in-flight-max` and
 /// `connections-max` bound their memory.
 const UNCOUNTED_RESPONSE_BYTES: usize = 4_096;
@@ -322,7 +325,9 @@ impl Connection {
     }
 
     async fn reserve(&self, receive_buffer: &mut ReceiveBuffer, frame_bytes: usize) {
-        let memory = (&self.shard.world, &self.shard.network.request_memory);
+        // A follower must not wait for memory that producers hold until it has reported.
+        let is_counted = !self.is_broker() || frame_bytes > UNCOUNTED_BROKER_REQUEST_BYTES;
+        let memory = (&self.shard.world, is_counted.then_some(&self.shard.network.request_memory));
         let records_at: fn(&[u8]) -> Option<usize> = match self.is_native {
             false => kafka::records_at,
             true => protocol::native::payload_at,

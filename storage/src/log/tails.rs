@@ -3,6 +3,7 @@
 //! A log with a short `segment.ms` can have thousands of them, so they are found by binary
 //! search.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::ops::Range;
 
@@ -27,6 +28,25 @@ fn is_finished(tail: &SegmentTail, state: &LogState) -> bool {
 }
 
 impl Log {
+    /// The base offset of the last segment whose file this process has allocated space in.
+    pub(crate) fn allocated_segment(&self) -> &Cell<Option<i64>> {
+        &self.0.allocated_segment
+    }
+
+    /// Number of bytes whose segment write has not been submitted. After replay this includes
+    /// extents, so it can exceed 4 GiB.
+    pub(crate) fn unsubmitted_bytes(&self) -> u64 {
+        let tails = self.0.tails.borrow();
+        tails.iter().map(|tail| u64::from(tail.append_at.saturating_sub(tail.submitted))).sum()
+    }
+
+    /// Bytes that are in the journal but not yet submitted for a segment write. Counts only whole
+    /// blocks unless `all` is set.
+    pub(crate) fn writable(&self, all: bool) -> u64 {
+        let tails = self.0.tails.borrow();
+        tails.iter().map(|tail| u64::from(tail.writable(all).saturating_sub(tail.submitted))).sum()
+    }
+
     pub(crate) fn with_tails<R>(&self, with: impl FnOnce(&mut VecDeque<SegmentTail>) -> R) -> R {
         with(&mut self.0.tails.borrow_mut())
     }

@@ -347,8 +347,8 @@ impl Log {
     }
 
     /// The part of an index region that remains below `to`, if any. An unreadable region fails the
-    /// truncation: removing it would drop committed records, and with them transaction markers whose
-    /// effects cannot be undone.
+    /// truncation: removing it would drop committed records, and with them transaction markers
+    /// whose effects cannot be undone.
     fn truncate_region(
         &self,
         store: &Rc<StoreInner>,

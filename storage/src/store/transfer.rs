@@ -202,8 +202,8 @@ impl Store {
         inner.check_mounted().await.map_err(io_error)
     }
 
-    /// Reads a part of a log's file. Zeros replace missing bytes if they are only padding, or if the
-    /// log has marked the file's records as lost; checksums then reject them in the copy too.
+    /// Reads a part of a log's file. Zeros replace missing bytes if they are only padding, or if
+    /// the log has marked the file's records as lost; checksums then reject them in the copy too.
     ///
     /// # Errors
     /// The file is missing, too short or unreadable.

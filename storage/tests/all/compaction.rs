@@ -771,3 +771,28 @@ fn tombstone_after_undecodable_batch_is_retained() {
     assert!(tombstone_stays(true), "the deleted value would reappear");
     assert!(!tombstone_stays(false), "an expired tombstone is removed");
 }
+
+#[test]
+fn batch_with_more_keys_than_the_key_map_holds_is_compacted() {
+    let sim = Sim::new(24);
+    sim.disk(NodeId(0)).set_faults(DiskFaults::instant());
+    sim.run(async |world| {
+        let config = StoreConfig { compaction_bytes: 24 << 4, ..tiny(&mut Random::new(3)) };
+        let (store, _) = open(&world, &config).await.unwrap();
+        let fixed = LogConfig { segment_bytes: 12_000, ..settings(&mut Random::new(1)) };
+        let log = store.create(partition(0), fixed, LeaderEpoch::ZERO).await.unwrap();
+        // Each batch has the same 100 keys and fills a segment.
+        for _ in 0..4 {
+            let (mut builder, mut bytes) = (BatchBuilder::new(Compression::None), Vec::new());
+            for key in 0..100_u8 {
+                builder.append(Some(&[key]), Some(&[b'.'; 100]), &[], world.wall_ms()).unwrap();
+            }
+            builder.build(&mut bytes).unwrap();
+            store.durable(append_at(&log, &bytes, world.wall_ms()).unwrap().ticket).await.unwrap();
+        }
+        store.flush().await.unwrap();
+        while store.compact(world.wall_ms()).await.unwrap() {}
+        assert_eq!(offsets_with_records(&log).await, [200, 300]);
+    })
+    .expect("the simulation completes");
+}

@@ -21,8 +21,28 @@ const LOGS_PER_COMMAND: usize = 5_000;
 
 impl ControllerLink {
     /// Registers the broker and fetches the metadata up to its registration. Returns the logs in
-    /// the data directory, or `None` if the broker must join again.
+    /// the data directory.
     pub(super) async fn join(
+        &self,
+        shard: &Rc<Shard>,
+        tail: &mut MetadataTail,
+    ) -> Result<Vec<inventory::ShardInventory>, ChangeError> {
+        loop {
+            match self.try_join(shard, tail).await {
+                // The first metadata came from a coordinator of the old quorum. No shard has
+                // applied it, so the broker only has to register again.
+                Err(ChangeError::QuorumRecovered) => {
+                    tracing::info!("the quorum was recovered during the start; registering again");
+                }
+                Ok(None) => {}
+                Ok(Some(logs)) => return Ok(logs),
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// One attempt of [`Self::join`]. `None` if another registration has replaced its own.
+    async fn try_join(
         &self,
         shard: &Rc<Shard>,
         tail: &mut MetadataTail,

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use protocol::native::PAYLOAD_BYTES_MAX;
 use protocol::native::replica::{ReplicaFetchEntry, ReplicaFetchOutcome};
 use protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset, TopicPartition};
 use runtime::{Map, Nanos, ShardId, TaskClass};
@@ -291,7 +292,10 @@ impl Feed {
             left = left.saturating_sub(update.outcome.batch_bytes as usize);
             updates.push(update);
         }
-        let (mut any, mut disk_time) = (!first, Duration::ZERO);
+        let (mut any, mut disk_time) = (!first || left < bytes_max, Duration::ZERO);
+        // Partitions that send bytes go behind those whose next batch no longer fits. Otherwise one
+        // with a backlog would stay first, and fill every response.
+        let mut served = Vec::new();
         let count = self.ready.borrow().len();
         for _ in 0..count {
             if left == 0 {
@@ -317,11 +321,14 @@ impl Feed {
             }
             left = left.saturating_sub(bytes);
             any |= bytes > 0;
-            if more {
+            if more && bytes > 0 {
+                served.push(partition);
+            } else if more {
                 self.mark_ready(partition);
             }
             updates.push(update);
         }
+        served.into_iter().for_each(|partition| self.mark_ready(partition));
         if !self.ready.borrow().is_empty() || !self.errors.borrow().is_empty() {
             self.notify_session();
         }
@@ -448,7 +455,14 @@ impl Feed {
             reaches_epoch: false,
             batch_bytes: 0,
         };
-        let found: storage::ReadOutcome = match read {
+        // Such a batch was accepted while the partition had one replica. It would fail the whole
+        // response, with the data of other partitions.
+        let read =
+            read.and_then(|found: storage::ReadOutcome| match found.bytes > PAYLOAD_BYTES_MAX {
+                true => Err(ErrorCode::MessageTooLarge),
+                false => Ok(found),
+            });
+        let found = match read {
             Ok(found) => found,
             Err(error) => {
                 self.readers.borrow_mut().remove(&id);

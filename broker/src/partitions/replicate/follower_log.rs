@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::error::Error;
 use std::rc::{Rc, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
 use metadata::links::MirrorPartition;
@@ -26,6 +27,9 @@ use crate::partitions::read::visible::VisibleLog;
 use crate::partitions::read::{PartitionFetch, PartitionFetchResult, check_epoch};
 use crate::shard::Shard;
 use crate::shard::metrics::Count;
+
+/// The delay before a batch that is too large is requested again, which makes the leader read it.
+const LARGE_BATCH_BACKOFF: Duration = Duration::from_secs(30);
 
 /// The state of a partition's replication from the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -295,6 +299,10 @@ impl FollowerLog {
                 tracing::info!(partition = %self.id, %epoch, %end, %start, "restarting the log at the leader's log start offset");
                 // This response carries the leader's producer state instead of batches.
                 self.truncate(shard, fetcher, FollowerAction::RestartAt(start), batches);
+            }
+            FollowerAction::BackOff if outcome.error == ErrorCode::MessageTooLarge => {
+                tracing::error!(partition = %self.id, offset = %self.log.end(), "the leader's next batch is too large to replicate; this replica catches up once that batch is deleted");
+                fetcher.schedule_position(self, shard.world.now() + LARGE_BATCH_BACKOFF);
             }
             FollowerAction::BackOff | FollowerAction::Ignore => fetcher.retry_later(shard, self),
         }

@@ -122,7 +122,7 @@ impl ReceiveBuffer {
     pub(super) async fn reserve(
         &mut self,
         total: usize,
-        (world, memory): (&World, &Semaphore),
+        (world, memory): (&World, Option<&Semaphore>),
         records_at: impl FnOnce(&[u8]) -> Option<usize>,
         on_memory_wait: impl FnOnce(Span),
     ) {
@@ -131,7 +131,8 @@ impl ReceiveBuffer {
         }
         let missing = total.saturating_sub(self.buffer.len());
         self.missing = if total <= self.trusted_bytes { missing } else { 0 };
-        if total > READ_AHEAD_MAX
+        if let Some(memory) = memory
+            && total > READ_AHEAD_MAX
             && self.permit.as_ref().is_none_or(|permit| permit.units() < total as u64)
         {
             self.permit = None;

@@ -145,9 +145,9 @@ impl StoreInner {
         }
     }
 
-    /// Forgets interrupted log deletions and leaves their files, for recovery rule R15 to set aside.
-    /// Missing journal groups may have recorded that a deletion had ended, and the files may belong
-    /// to another shard's log by now.
+    /// Forgets interrupted log deletions and leaves their files, for recovery rule R15 to set
+    /// aside. Missing journal groups may have recorded that a deletion had ended, and the files may
+    /// belong to another shard's log by now.
     pub(crate) fn abandon_deletions(&self) {
         let deleted: Vec<Log> =
             self.by_id.borrow().values().filter(|log| log.is_being_deleted()).cloned().collect();
