@@ -54,6 +54,8 @@ pub(crate) struct Controller {
     pub(crate) balancing: RefCell<Balancing>,
     /// Serializes commands, so that each one sees the image left by the previous one.
     pub(crate) command_lock: Semaphore,
+    /// When this node became the controller, if no decision is known to be committed only in part.
+    completed_for: Cell<Option<Nanos>>,
     /// The term that the sessions belong to, and when this node became controller in it, postponed
     /// by the length of each later pause.
     leadership: Cell<(u64, Nanos)>,
@@ -126,6 +128,7 @@ impl Controller {
             node: Rc::clone(node),
             rules,
             command_lock: Semaphore::new(1),
+            completed_for: Cell::new(None),
             leadership: Cell::new((0, node.world.now())),
             last_active: Cell::new(node.world.now()),
             resumed_at: Cell::new(None),
@@ -225,9 +228,12 @@ impl Controller {
         }
         let snapshot_bytes = node.state.borrow().snapshot_bytes;
         check_records(&records, snapshot_bytes).map_err(ControllerError::TooLarge)?;
-        for records in entries(&records) {
+        let (parts, completed_for) = (entries(&records), self.completed_for.get());
+        self.completed_for.set(completed_for.filter(|_| parts.len() <= 1));
+        for records in parts {
             self.commit(records).await?;
         }
+        self.completed_for.set(completed_for);
         let version = image.version().plus(u32::try_from(records.len()).unwrap_or(u32::MAX));
         Ok((reply, version))
     }
@@ -484,6 +490,9 @@ impl Controller {
                 balanced = world.now();
                 continue;
             };
+            if self.completed_for.get() != Some(since) && self.complete_partitions().await.is_ok() {
+                self.completed_for.set(Some(since));
+            }
             for (broker, epoch, state) in self.due_state_changes(since) {
                 self.set_broker_state(broker, epoch, state).await;
             }
@@ -500,6 +509,17 @@ impl Controller {
                 self.elect_preferred().await;
             }
         }
+    }
+
+    /// Commits the rest of a large decision that a failover or a timeout may have cut short.
+    async fn complete_partitions(&self) -> Result<(), ControllerError> {
+        let _guard = self.command_lock.acquire(1).await;
+        self.wait_until_applied().await?;
+        let image = self.node.state.borrow().image.clone();
+        for records in entries(&self.rules.complete_partitions(&image)) {
+            self.commit(records).await?;
+        }
+        Ok(())
     }
 
     /// The brokers whose state must change now, with their epochs and new states.

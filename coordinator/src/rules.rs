@@ -213,6 +213,16 @@ impl Controller {
         Decision { records: draft.records, reply }
     }
 
+    /// The records that bring every partition's leader and ISR in line with the brokers' states.
+    /// There are none, unless only a prefix of an earlier decision was committed.
+    pub(crate) fn complete_partitions(&self, image: &Image) -> Vec<Record> {
+        let mut draft = Draft::new(self, image, 0);
+        for policy in draft.policies_where(|_| true) {
+            draft.update_partition(policy, |_| {});
+        }
+        draft.records
+    }
+
     pub(crate) fn layers<'a>(&'a self, image: &'a Image) -> Layers<'a> {
         Layers::new(image, None, &self.at_start)
     }

@@ -1,6 +1,7 @@
 //! Tests of the flight recorder. The clients measure their own latency, and the broker's reports
 //! must agree with them. `latency/causes.rs` plants every cause.
 
+mod backlog;
 mod causes;
 
 use std::cell::RefCell;

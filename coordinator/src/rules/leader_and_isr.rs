@@ -113,6 +113,13 @@ impl Draft<'_> {
         let policy = PartitionPolicy { unclean, ..policy };
         let before = partition.to_record(id.topic, id.index);
         let mut after = before.clone();
+        // If only the first part of a change of `min.insync.replicas` was committed, the ISR may
+        // have committed records without the eligible replicas.
+        if before.in_sync.len()
+            >= in_sync_min(before.replicas.len(), before.adding.len(), policy.in_sync_min)
+        {
+            after.eligible.clear();
+        }
         change(&mut after);
         // A leader adds only replicas that have all committed records to the ISR. If that completes
         // a reassignment, such a replica can be elected in the same record.

@@ -165,6 +165,8 @@ impl Connection {
             {
                 (encoded, next_batch as usize)
             }
+            // Another broker has started a newer one. Replacing that too would restart its download.
+            (Some(encoded), Some((version, _))) if encoded.version.get() > version => (encoded, 0),
             _ => (self.encode_snapshot()?, 0),
         };
         let (mut payload, mut bytes) = (Vec::new(), 0);

@@ -203,7 +203,9 @@ impl Objects {
         let mut newest = None;
         self.reader()
             .for_each(&format!("{}/metadata", self.directory), |it| {
-                let name = FileName::of_path(&it.key).filter(|it| it.kind == FileKind::Metadata);
+                // A directory lists an unfinished object as empty.
+                let name = FileName::of_path(&it.key)
+                    .filter(|name| name.kind == FileKind::Metadata && it.bytes > 0);
                 newest = newest.into_iter().chain(name).max_by_key(|it: &FileName| it.order());
             })
             .await?;

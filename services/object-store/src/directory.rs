@@ -159,6 +159,7 @@ impl ObjectBackend for Directory {
 
     fn delete(&self, keys: Vec<String>) -> ObjectFuture<()> {
         self.run(move |root| {
+            let mut changed = BTreeSet::new();
             for key in keys {
                 unless_missing(fs::remove_file(root.join(format!("{key}{TEMPORARY}"))))?;
                 let path = root.join(key);
@@ -170,6 +171,11 @@ impl ObjectBackend for Directory {
                         break;
                     }
                 }
+                changed.extend(path.ancestors().skip(1).find(|it| it.exists()).map(Path::to_owned));
+            }
+            // Otherwise a power cut could bring back objects that nothing deletes again.
+            for directory in changed {
+                unless_missing(File::open(directory))?.as_ref().map(File::sync_all).transpose()?;
             }
             Ok(())
         })

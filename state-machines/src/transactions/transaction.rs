@@ -42,6 +42,8 @@ pub const TRANSACTION_V2: i16 = 2;
 pub const CLIENT_EPOCH_MAX: i16 = i16::MAX - 1;
 /// Delay before retrying a failed write.
 const RETRY_BACKOFF_MS: i64 = 500;
+/// The most topics in one transaction. Its record must fit a batch, or it could never be ended.
+const TOPICS_MAX: usize = 20_000;
 
 /// A producer ID and epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -228,6 +230,10 @@ impl Transaction {
         }
         let mut next = self.metadata.clone();
         next.partitions.extend(partitions.iter().cloned());
+        let pairs = next.partitions.iter().zip(next.partitions.iter().skip(1));
+        if pairs.filter(|(a, b)| a.0 != b.0).count() >= TOPICS_MAX {
+            return out.push(Action::Respond(waiter, Err(ErrorCode::InvalidRequest)));
+        }
         next.state = TxnState::Ongoing;
         next.version = version;
         next.updated_ms = now.wall_ms;

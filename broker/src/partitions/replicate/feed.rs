@@ -328,7 +328,9 @@ impl Feed {
             }
             updates.push(update);
         }
-        served.into_iter().for_each(|partition| self.mark_ready(partition));
+        for partition in served {
+            self.mark_ready(partition);
+        }
         if !self.ready.borrow().is_empty() || !self.errors.borrow().is_empty() {
             self.notify_session();
         }
