@@ -106,6 +106,10 @@ impl FaultInjector {
             }
         } else {
             let &(fault, number, name) = pick(&mut self.seeded, &faults);
+            // Huge values fill the small journals with more than the reserve can flush.
+            if fault == Fault::FillAllDisks && self.load.mix().has_huge_values {
+                return;
+            }
             tracing::info!(?broker, ?coordinator, number, "{name}");
             self.mark(number, name);
             self.apply_fault(fault, broker, coordinator).await;

@@ -97,6 +97,8 @@ pub(crate) async fn verify_memory_is_freed(load: &Load, cluster: &Cluster) {
             result => result,
         })
         .await;
+        // Hundreds of deletions in a second would pass for a busy loop.
+        world.sleep(Duration::from_millis(10)).await;
     }
     let group = Group { load, cluster, name: "last".to_owned() };
     eventually(world, "a large group is admitted", async || {
