@@ -170,6 +170,9 @@ impl Producer {
         let mut give_up_at = None;
         loop {
             let progress = shared.progress.notified();
+            if shared.is_closing.get() {
+                return Err(SendError::Closed);
+            }
             shared.check_can_send()?;
             match shared.accept(slot, &record, timestamp_ms, (&topic, partition)) {
                 Ok(receipt) => return Ok(receipt),

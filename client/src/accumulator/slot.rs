@@ -170,8 +170,11 @@ impl<C: Clone + Default> Slot<C> {
 
     /// Whether one more batch may be sent.
     fn has_window(&self, shared: &Shared) -> bool {
-        let overtaken_by = self.queue.front().map_or(0, |first| first.overtaken_by);
-        self.in_flight == 0 || self.in_flight + overtaken_by < shared.policy.in_flight_max
+        let Some(first) = self.queue.front().filter(|_| self.in_flight > 0) else { return true };
+        // A piece of a split batch may still be too large. A broker that does not know the producer
+        // would then accept a later batch first.
+        first.id == first.origin
+            && self.in_flight + first.overtaken_by < shared.policy.in_flight_max
     }
 
     /// Resets the sequence and retry state for a new producer id or epoch.

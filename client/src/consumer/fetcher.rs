@@ -189,7 +189,7 @@ impl Shared {
         let BrokerRequest { lookups, fetches } = request;
         if !lookups.is_empty() {
             let parts: Vec<OffsetPart> = lookups.iter().map(|lookup| lookup.2.clone()).collect();
-            let found = peer.list_offsets(self.config.isolation, &parts).await;
+            let found = self.look_up(&peer, &parts).await;
             self.handle_offsets(&lookups, found);
         }
         if !fetches.is_empty() {
@@ -202,6 +202,37 @@ impl Shared {
             self.handle_fetch(&fetches, fetched);
             self.look_up_last_epochs(&peer, starting).await;
         }
+    }
+
+    /// Looks up offsets. A timestamp that no record has reached yields the partition's end. That is
+    /// read before a second search, which finds any matching record that has arrived meanwhile.
+    async fn look_up(
+        &self,
+        peer: &Peer,
+        parts: &[OffsetPart],
+    ) -> Result<Vec<Option<OffsetResult>>, ClientError> {
+        let isolation = self.config.isolation;
+        let is_unmatched = |it: &Option<OffsetResult>| {
+            it.as_ref().is_some_and(|it| !it.error.is_error() && it.offset < 0)
+        };
+        let mut found = peer.list_offsets(isolation, parts).await?;
+        let unmatched = found
+            .iter_mut()
+            .zip(parts)
+            .filter(|(it, part)| part.timestamp >= 0 && is_unmatched(it));
+        let (results, timed): (Vec<_>, Vec<_>) =
+            unmatched.map(|(it, part)| (it, part.clone())).unzip();
+        if !timed.is_empty() {
+            let latest = Vec::from_iter(
+                timed.iter().map(|it| OffsetPart { timestamp: LATEST, ..it.clone() }),
+            );
+            let ends = peer.list_offsets(isolation, &latest).await?;
+            let matches = peer.list_offsets(isolation, &timed).await?;
+            for ((result, end), matched) in results.into_iter().zip(ends).zip(matches) {
+                *result = if is_unmatched(&matched) { end } else { matched };
+            }
+        }
+        Ok(found)
     }
 
     /// Looks up the last batch's leader epoch for each partition whose first fetch was empty. The
@@ -263,10 +294,6 @@ impl Shared {
             match found {
                 None => self.fail(*id, *generation, ErrorCode::NetworkException),
                 Some(found) if found.error.is_error() => self.fail(*id, *generation, found.error),
-                // No record is at or after the timestamp, so start at the end of the partition.
-                Some(found) if found.offset < 0 && requested.timestamp >= 0 => {
-                    self.positions.borrow_mut().redirect(*id, *generation, Seek::Latest);
-                }
                 Some(found) => {
                     self.positions.borrow_mut().looked_up(*id, *generation, found.offset.max(0));
                     // A mirror's batches have lower epochs than its leader, so only this one shows

@@ -249,13 +249,6 @@ impl<T> Positions<T> {
         }
     }
 
-    /// Records that a lookup found no offset, and looks up `seek` instead.
-    pub(crate) fn redirect(&mut self, id: PartId, generation: Generation, seek: Seek) {
-        if let Some(part) = self.current(id, generation) {
-            part.state = FetchState::Unknown(seek);
-        }
-    }
-
     /// Stops fetching a partition until the next seek, because its data is unusable.
     pub(crate) fn halt(&mut self, id: PartId, generation: Generation) {
         if let Some(part) = self.current(id, generation) {

@@ -278,7 +278,10 @@ impl Shared {
             }
             Stage::Ending { .. } => {}
             Stage::Open | Stage::Closing | Stage::Failed(_) => {
-                transactions.set_stage(Stage::Closing);
+                // A failure must still prevent a commit if this abort is cancelled.
+                if !matches!(stage, Stage::Failed(_)) {
+                    transactions.set_stage(Stage::Closing);
+                }
                 if !committed {
                     self.abort_pending();
                 }

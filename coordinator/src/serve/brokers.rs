@@ -165,7 +165,7 @@ impl Connection {
             {
                 (encoded, next_batch as usize)
             }
-            // Another broker has started a newer one. Replacing that too would restart its download.
+            // Another broker reads a newer one, whose replacement would restart that download.
             (Some(encoded), Some((version, _))) if encoded.version.get() > version => (encoded, 0),
             _ => (self.encode_snapshot()?, 0),
         };

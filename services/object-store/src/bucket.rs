@@ -209,7 +209,7 @@ fn classify(provider: Provider, error: &Error) -> ObjectError {
             "remove the object with this invalid key: {}",
             shorten(&source.to_string())
         )),
-        // A proxy in front of the store also answers 404 while it has no route.
+        // A proxy in front of the store also responds with 404 while it has no route.
         (None, Error::NotFound { .. }) if matches!(provider, Provider::Amazon) => {
             ObjectError::Retriable(format!("a 404 response is not from S3: check {endpoint}"))
         }

@@ -257,6 +257,10 @@ impl Log {
             return Ok(());
         }
         let _held = self.lock_files(&store).await.map_err(io_error)?;
+        if store.is_stopped() {
+            // The state may contain a truncation that never became durable.
+            return Ok(());
+        }
         store.sweep_partition(self).await.map_err(io_error)
     }
 
