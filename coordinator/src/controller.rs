@@ -54,7 +54,8 @@ pub(crate) struct Controller {
     pub(crate) balancing: RefCell<Balancing>,
     /// Serializes commands, so that each one sees the image left by the previous one.
     pub(crate) command_lock: Semaphore,
-    /// When this node became the controller, if no decision is known to be committed only in part.
+    /// The start of the term in which `complete_partitions` last succeeded. `None` while a command
+    /// has committed only some of its Raft entries.
     completed_for: Cell<Option<Nanos>>,
     /// The term that the sessions belong to, and when this node became controller in it, postponed
     /// by the length of each later pause.
@@ -511,7 +512,8 @@ impl Controller {
         }
     }
 
-    /// Commits the rest of a large decision that a failover or a timeout may have cut short.
+    /// Updates the partitions that a command missed because a failover or a timeout came between
+    /// its Raft entries.
     async fn complete_partitions(&self) -> Result<(), ControllerError> {
         let _guard = self.command_lock.acquire(1).await;
         self.wait_until_applied().await?;

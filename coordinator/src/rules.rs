@@ -214,7 +214,8 @@ impl Controller {
     }
 
     /// The records that bring every partition's leader and ISR in line with the brokers' states.
-    /// There are none, unless only a prefix of an earlier decision was committed.
+    /// Normally there are none. A command's records can span several Raft entries, and a failover
+    /// or a timeout between them leaves some partitions unchanged.
     pub(crate) fn complete_partitions(&self, image: &Image) -> Vec<Record> {
         let mut draft = Draft::new(self, image, 0);
         for policy in draft.policies_where(|_| true) {

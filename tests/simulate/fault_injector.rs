@@ -106,7 +106,8 @@ impl FaultInjector {
             }
         } else {
             let &(fault, number, name) = pick(&mut self.seeded, &faults);
-            // Huge values fill the small journals with more than the reserve can flush.
+            // Known limit (docs/user/disks.md): huge values can fill the journal, and flushing it
+            // takes more space than the `reserve` file frees, so a deletion waits.
             if fault == Fault::FillAllDisks && self.load.mix().has_huge_values {
                 return;
             }

@@ -325,7 +325,8 @@ impl Connection {
     }
 
     async fn reserve(&self, receive_buffer: &mut ReceiveBuffer, frame_bytes: usize) {
-        // A follower must not wait for memory that producers hold until it has reported.
+        // Producers hold request memory until the followers report their records as stored, so
+        // those reports must not wait for that memory.
         let is_counted = !self.is_broker() || frame_bytes > UNCOUNTED_BROKER_REQUEST_BYTES;
         let memory = (&self.shard.world, is_counted.then_some(&self.shard.network.request_memory));
         let records_at: fn(&[u8]) -> Option<usize> = match self.is_native {

@@ -47,8 +47,9 @@ impl Draft<'_> {
         let has_directories = !self.image.directories(broker).is_empty();
         let is_older_copy = record.epoch < record.served && !has_directories;
         let is_replaced = known.is_none();
-        // Only a prefix of a large decision may be committed, and a retry would find the new
-        // directory id already known. So the loss is recorded before that id.
+        // A failover can commit only the first Raft entries of this command. If those held the new
+        // directory id, a retry would not see that the disk was replaced. So the broker first
+        // leaves all ISRs and eligible sets.
         if is_replaced && !mutation::on(Bug::LastReplicaTrusted) {
             let is_electable = |it: &super::Partition| {
                 it.in_sync.contains(&broker) || it.eligible.contains(&broker)

@@ -165,7 +165,8 @@ impl Connection {
             {
                 (encoded, next_batch as usize)
             }
-            // Another broker reads a newer one, whose replacement would restart that download.
+            // Another broker's download has cached a newer snapshot. Serve that one, because
+            // encoding yet another would restart the other download.
             (Some(encoded), Some((version, _))) if encoded.version.get() > version => (encoded, 0),
             _ => (self.encode_snapshot()?, 0),
         };

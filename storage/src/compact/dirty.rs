@@ -10,7 +10,8 @@ use crate::log::state::SegmentState;
 use crate::segment::walk::PositionedBatch;
 use crate::store::count;
 
-/// The largest key map for a single batch that exceeds the configured one: 1.5 million keys.
+/// The size limit, in bytes, of the key map for one batch with more keys than the configured map
+/// holds. It is enough for 1.5 million keys.
 const BATCH_KEY_BYTES_MAX: u64 = 48 << 20;
 
 impl CompactionPass<'_> {

@@ -99,8 +99,9 @@ impl Log {
         let Some(segment) = segment else { return Ok(()) };
         let paged_end = segment.pending.first().map_or(segment.length, |it| it.position - it.gap);
         let scanned = self.scan_segment(store, &segment, paged_end).await?;
-        // The new index omits corrupt batches. Unless their loss is durable first, it would pass
-        // for an offset gap after a restart. The journal may need the file lock to make progress.
+        // The new index omits corrupt batches. Unless their loss is durable first, it would look
+        // like a compaction gap after a restart. Wait without the file lock, which a full journal
+        // needs to free space.
         let loss = self.0.last_loss_sequence.get();
         if store.durability.durable_sequence.get() < loss {
             drop(busy);

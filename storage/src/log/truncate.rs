@@ -61,10 +61,9 @@ struct TruncatedRegion {
 impl Log {
     /// Removes all records from offset `to` on, with their leader epochs and producer state, and
     /// lowers the durable offset. The log may end below `to`: a batch that spans `to` is removed
-    /// whole. If that reaches below the log start
-    /// offset, the log is emptied and starts there. Does nothing if the log ends at or before `to`.
-    /// The truncation is durable on return; until then, appends fail with
-    /// [`crate::AppendError::Busy`].
+    /// whole. If that reaches below the log start offset, the log is emptied and starts there. Does
+    /// nothing if the log ends at or before `to`. The truncation is durable on return; until then,
+    /// appends fail with [`crate::AppendError::Busy`].
     ///
     /// # Errors
     /// Fails if `to` is below the log start offset, the log was deleted, or the disk fails. If the
@@ -359,7 +358,8 @@ impl Log {
         let block = match block {
             Ok(block) if crc32c(&block) == entry.crc => block,
             Ok(_) => {
-                // Offsets below the log start offset are never marked as lost.
+                // `mark_lost` ignores offsets below the log start offset, so also flag the log as a
+                // whole.
                 self.0.unreadable.set(true);
                 self.mark_lost(store, base + i64::from(entry.relative)..to, RecoveryRule::R4);
                 return Err(StoreError::Io(io::ErrorKind::InvalidData));

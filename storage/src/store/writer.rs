@@ -328,7 +328,8 @@ fn add_run(
         encoded.foreground_bytes += u64::from(to - from);
     }
     encoded.rows.push(TableRow { log: run.log, first: run.first, next: run.next });
-    // The mark includes the extent: until it is flushed, only this journal group describes it.
+    // Keep this journal file until the whole run is flushed, including its direct write: until
+    // then, only this journal group says that those bytes exist.
     encoded.marks.push((log.clone(), run.segment, from, to));
     encoded.runs.push(InFlightRun { log, segment: run.segment, to, next: run.next });
 }

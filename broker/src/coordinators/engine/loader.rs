@@ -47,7 +47,8 @@ pub(super) async fn load(
             Ok(read) => read,
             Err(ReadError::Lost(lost)) if skip_lost => {
                 tracing::error!(partition = %log.partition(), first = lost.start, next = lost.end, "internal topic has lost records; skipping them during load");
-                // Otherwise the producer's next marker would commit the aborted records.
+                // Replay the abort markers that were in the lost range. Otherwise the producer's
+                // next commit marker would apply the aborted records too.
                 for aborted in log.aborted_spans(lost.clone()) {
                     if lost.contains(&aborted.marker) && pending.remove(&aborted.producer) {
                         replay(ReplayEntry::Marker(aborted.producer, false), shard.now());

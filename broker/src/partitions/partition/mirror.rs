@@ -312,7 +312,8 @@ impl Shard {
             && due.is_some_and(|it| begun.next() < Some(it.epoch));
         let kept = if is_outdated { committed_offset(log) } else { Offset::MAX };
         // A damaged log that cannot be truncated is emptied, but not while it could be elected over
-        // another replica. Its report of the loss ends that.
+        // another replica. It can no longer be elected once the controller has learned of the
+        // damage.
         let own_id = self.node.broker_id;
         let is_electable =
             assignment.in_sync.contains(&own_id) || assignment.eligible.contains(&own_id);

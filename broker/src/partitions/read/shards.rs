@@ -271,7 +271,8 @@ async fn read_partition(
     };
     let is_watched = watch(&partition.log, end);
     let visible = partition.visible(fetch.committed);
-    // The deadline lets one heartbeat confirm all partitions of a request.
+    // All partitions of a request share `budget.deadline`, so they wait for one heartbeat together
+    // instead of one each.
     let is_leader =
         || Box::pin(partition.was_leader_at(shard, shard.world.now().min(budget.deadline)));
     if fetch.last_fetched_epoch >= 0

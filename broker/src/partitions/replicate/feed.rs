@@ -457,8 +457,8 @@ impl Feed {
             reaches_epoch: false,
             batch_bytes: 0,
         };
-        // Such a batch was accepted while the partition had one replica. It would fail the whole
-        // response, with the data of other partitions.
+        // A batch above the frame size can exist if the partition once had only one replica.
+        // Sending it would fail the whole response, including the data of other partitions.
         let read =
             read.and_then(|found: storage::ReadOutcome| match found.bytes > PAYLOAD_BYTES_MAX {
                 true => Err(ErrorCode::MessageTooLarge),

@@ -66,7 +66,8 @@ pub(super) async fn read(shard: &Rc<Shard>) -> Result<Subjects, ErrorCode> {
         }
         offset = match next {
             Some(next) if next > offset => next,
-            // Compaction has removed the remaining batches. A remote read is empty while it loads.
+            // An empty read means that compaction has removed the remaining batches. That does not
+            // hold for a tiered log, whose reads are also empty during a download.
             None if last_stable_offset >= end && shard.view.image().remote_log(id).is_none() => end,
             _ => return Err(ErrorCode::OffsetNotAvailable),
         };

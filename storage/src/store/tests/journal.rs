@@ -43,7 +43,8 @@ fn r4_log_whose_checkpointed_end_is_lost_accepts_appends() {
         }
         recreate::checkpoint_without_releasing(&store).await;
     };
-    // The groups are `Opened`, two of `Create`, then one per batch.
+    // Each journal write starts a block: 0 opens the store, 1 and 2 create the logs, and 3 and 4
+    // begin the first log's two batches.
     for (blocks, restarts) in [(4..5, 0), (4..5, 1), (3..5, 0)] {
         let damage = |disk: &SimDisk| {
             blocks.clone().for_each(|it| disk.flip(RING, it * 4096 + 200, 3).unwrap());
