@@ -271,6 +271,7 @@ impl Shared {
         self.is_closing.set(true);
         self.accumulator.borrow_mut().close();
         self.wake.notify_one();
+        self.progress.notify_all();
     }
 
     /// Checks that the transaction state, if any, allows sending records.

@@ -54,9 +54,9 @@ pub(crate) struct Controller {
     pub(crate) balancing: RefCell<Balancing>,
     /// Serializes commands, so that each one sees the image left by the previous one.
     pub(crate) command_lock: Semaphore,
-    /// The start of the term in which `complete_partitions` last succeeded. `None` while a command
-    /// has committed only some of its Raft entries.
-    completed_for: Cell<Option<Nanos>>,
+    /// The term in which `complete_partitions` last succeeded. `None` while a command has committed
+    /// only some of its Raft entries.
+    completed_for: Cell<Option<u64>>,
     /// The term that the sessions belong to, and when this node became controller in it, postponed
     /// by the length of each later pause.
     leadership: Cell<(u64, Nanos)>,
@@ -487,13 +487,16 @@ impl Controller {
         let mut purged = world.now();
         loop {
             or(world.sleep(SESSION_CHECK_INTERVAL), self.wake.notified()).await;
+            if let Some(term) = self.node.controller_term()
+                && self.completed_for.get() != Some(term)
+                && self.complete_partitions().await.is_ok()
+            {
+                self.completed_for.set(Some(term));
+            }
             let Some(since) = self.controller_since() else {
                 balanced = world.now();
                 continue;
             };
-            if self.completed_for.get() != Some(since) && self.complete_partitions().await.is_ok() {
-                self.completed_for.set(Some(since));
-            }
             for (broker, epoch, state) in self.due_state_changes(since) {
                 self.set_broker_state(broker, epoch, state).await;
             }

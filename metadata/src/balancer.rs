@@ -50,6 +50,8 @@ pub enum BalancerRecord {
     Lost(BrokerId, bool),
     /// See [`BalancerState::awaits_survivor`].
     AwaitsSurvivor(bool),
+    /// See [`BalancerState::awaited_since`].
+    AwaitedSince(u32),
 }
 
 /// Why and when the balancer started a reassignment.
@@ -79,6 +81,9 @@ pub struct BalancerState {
     /// Whether only brokers with empty directories have joined since a quorum recovery. They
     /// cannot name the brokers that are newer than the recovered metadata.
     pub awaits_survivor: bool,
+    /// The recovery generation in which that wait began, if the recovery was repeated during it.
+    /// A broker that first joined in that generation or later has no data from before.
+    pub awaited_since: Option<u32>,
     pinned: SortedMap<TopicPartition, ()>,
     moves: SortedMap<TopicPartition, BalancerMove>,
 }
@@ -116,7 +121,10 @@ impl BalancerState {
             }
             BalancerRecord::Lost(id, true) => _ = Rc::make_mut(&mut self.lost).insert(*id),
             BalancerRecord::Lost(id, false) => _ = Rc::make_mut(&mut self.lost).remove(id),
-            BalancerRecord::AwaitsSurvivor(awaits) => self.awaits_survivor = *awaits,
+            BalancerRecord::AwaitsSurvivor(awaits) => {
+                (self.awaits_survivor, self.awaited_since) = (*awaits, None);
+            }
+            BalancerRecord::AwaitedSince(generation) => self.awaited_since = Some(*generation),
             BalancerRecord::Pinned(id, true) => _ = self.pinned.insert(*id, ()),
             BalancerRecord::Pinned(id, false) => _ = self.pinned.remove(id),
             BalancerRecord::Move(id, Some(it)) => _ = self.moves.insert(*id, it.clone()),
@@ -135,6 +143,7 @@ impl BalancerState {
             self.is_upgraded.then_some(BalancerRecord::Upgraded),
             self.is_paused.then_some(BalancerRecord::Paused(true)),
             self.awaits_survivor.then_some(BalancerRecord::AwaitsSurvivor(true)),
+            self.awaited_since.map(BalancerRecord::AwaitedSince),
         ];
         flags
             .into_iter()

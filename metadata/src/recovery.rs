@@ -68,6 +68,12 @@ pub fn missing_brokers(image: &Image) -> impl Iterator<Item = BrokerId> {
     image.brokers().filter(is_missing).map(|it| it.broker)
 }
 
+/// The generation before which a broker must have last registered to have data that the recovered
+/// metadata may lack.
+pub fn survivors_before(image: &Image) -> u32 {
+    image.balancer().awaited_since.unwrap_or_else(|| generation(image.version().get()))
+}
+
 /// The other brokers, for `own` to keep. The fields that change with each restart are cleared.
 pub fn known_peers(image: &Image, own: BrokerId) -> impl Iterator<Item = Record> {
     let peers =
@@ -205,6 +211,9 @@ pub fn first_image(
     if image.formats() >= formats::BALANCER {
         let awaits = image.brokers().any(|it| !lost_brokers.contains(&it.broker));
         records.push(Record::Balancer(BalancerRecord::AwaitsSurvivor(awaits)));
+        if awaits && image.balancer().awaits_survivor {
+            records.push(Record::Balancer(BalancerRecord::AwaitedSince(survivors_before(image))));
+        }
         records.extend(
             lost_brokers.iter().map(|it| Record::Balancer(BalancerRecord::Lost(*it, true))),
         );

@@ -116,8 +116,11 @@ fn describe(shard: &Shard, image: &Image, partition: &Partition) -> Option<Parti
         _ => Some(end),
     };
     status.diverged_from = shared_end.filter(|_| status.state == PartitionState::Diverged);
+    // Uploads continue while a mirror is stopped, and the remote tier cannot be truncated.
+    let uploaded = shard.view.image().remote_log(partition.id).map_or(0, |it| it.next());
     let kept = shared_end
-        .filter(|_| matches!(stored.stop, Some(Stop::Diverged(Some(it))) if it.can_truncate));
+        .filter(|_| matches!(stored.stop, Some(Stop::Diverged(Some(it))) if it.can_truncate))
+        .filter(|end| uploaded <= *end);
     let ago = |at_ms: i64| shard.world.wall_ms().saturating_sub(at_ms).max(0);
     Some(PartitionStatus {
         end_offset: end,

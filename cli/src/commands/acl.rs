@@ -468,7 +468,10 @@ fn filters(args: &DeleteArgs) -> Result<Vec<AclFilter>, CliError> {
                 let named = named.get(resource);
                 filters.push(AclFilter {
                     resource: named.map(|(kind, _)| *kind),
-                    pattern: named.map_or(PatternFilter::Any, |_| PatternFilter::Only(pattern)),
+                    pattern: match named.is_some() || args.resource.prefixed {
+                        true => PatternFilter::Only(pattern),
+                        false => PatternFilter::Any,
+                    },
                     name: named.map(|(_, name)| (*name).to_owned()),
                     principal: user.clone(),
                     host: rule.host.clone(),

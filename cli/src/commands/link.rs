@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use client::{Admin, ClientError, ErrorCode, PromotionOptions};
-use inspect::links::{LinkAction, LinkSettings, PartitionState};
+use inspect::links::{LinkAction, LinkSettings, LinkStatus, PartitionState};
 use serde_json::json;
 
 use crate::support::args::ClusterArgs;
@@ -308,6 +308,17 @@ async fn promote(admin: &Admin, args: &PromoteArgs, out: &mut dyn Write) -> Resu
     print_result(out, common.json, &json!(link), &text::promotion(&link, *force))
 }
 
+/// The topic, the partition and the first offset of everything that a resync would discard.
+fn discarded_by_resync(link: &LinkStatus) -> Vec<(&str, i32, i64)> {
+    let partitions = link.topics.iter().flat_map(|topic| {
+        topic
+            .partitions
+            .iter()
+            .filter_map(|it| Some((&*topic.name, it.partition, it.discard_from?)))
+    });
+    partitions.collect()
+}
+
 async fn resync(admin: &Admin, args: &ResyncArgs, out: &mut dyn Write) -> Result<(), CliError> {
     let LinkArgs { name, common } = &args.link;
     let link = admin.link(name, &args.topics).await?;
@@ -365,6 +376,13 @@ async fn resync(admin: &Admin, args: &ResyncArgs, out: &mut dyn Write) -> Result
     if !args.dry_run && !topics.is_empty() {
         if !args.yes {
             confirm("Discard these records?", "nothing was discarded")?;
+            if discarded_by_resync(&admin.link(name, &topics).await?) != discarded_by_resync(&link)
+            {
+                return Err(CliError::Unfinished(
+                    "the mirrors have changed meanwhile, so nothing was discarded; try again"
+                        .into(),
+                ));
+            }
         }
         for topics in topics.chunks(500) {
             admin.alter_link(name, LinkAction::Resync(topics.to_vec())).await?;

@@ -24,7 +24,8 @@ Examples:
     /// Acknowledge the gaps of a table, and let a stopped table continue.
     #[command(after_help = "\
 A table stops if its topic loses records that the table has, as in an unclean election or a restore. A resumed
-table keeps those rows, so a partition and offset can then occur twice, with different records.
+table keeps those rows, so a partition and offset can then occur twice. An upsert table reads the
+partition again, so its records without a key get a second row.
 
 Examples:
   corelog table resume orders")]

@@ -425,6 +425,21 @@ fn memory_is_bounded_and_released() {
 }
 
 #[test]
+fn pieces_of_a_split_batch_are_sent_one_at_a_time() {
+    let mut fixture = Fixture::new(policy());
+    for _ in 0..4 {
+        fixture.append(&[0; 90]).unwrap();
+    }
+    fixture.accumulator.flush();
+    fixture.poll();
+    let [(whole, ..)] = fixture.take_sent()[..] else { panic!("one batch holds all records") };
+    fixture.reject(whole, ErrorCode::MessageTooLarge);
+    let [(first, 0, _, 2)] = fixture.take_sent()[..] else { panic!("only the first half is sent") };
+    fixture.respond(first, appended(0));
+    assert_eq!(fixture.take_sequences(), [2]);
+}
+
+#[test]
 fn oversized_batch_is_split_until_it_fits() {
     let mut fixture = Fixture::new(policy());
     for _ in 0..4 {

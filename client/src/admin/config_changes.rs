@@ -6,6 +6,7 @@ use std::time::Duration;
 use inspect::tiering::TieringQuery;
 use inspect::topics::PartitionsQuery;
 use metadata::config::topic_key;
+use metadata::links::RETENTION_CONFIGS;
 
 use super::{Admin, ConfigChange, ConfigEntry, ConfigSource, OffsetQuery, topic_error};
 use crate::error::ClientError;
@@ -172,12 +173,11 @@ impl Admin {
                 .describe_configs_with(ConfigResource::Topic(topic), true, Some(&Policy::KEYS))
                 .await?;
             let mut configs = configs.map_err(|status| topic_error(topic, status))?;
-            // Apache Kafka omits the synonyms in minutes and hours.
+            // A topic's settings omit the synonyms in minutes and hours.
             if changes
                 .iter()
                 .any(|it| matches!(it, ConfigChange::Reset(name) if name.ends_with("retention.ms")))
                 && let Some(entry) = configs.iter_mut().find(|it| it.name == "retention.ms")
-                && !self.has_inspect().await?
             {
                 let Ok(defaults) = self.describe_cluster_configs(Some(*id)).await else {
                     return Ok(vec![format!(
@@ -195,8 +195,39 @@ impl Admin {
                 sentences.extend(self.deletions_between(&view, old, new).await);
             }
         }
+        if self.ends_own_retention(topic, changes).await? {
+            sentences.push(format!(
+                "the mirror {topic} will follow its source's retention again, and delete the \
+                 records that the source no longer has"
+            ));
+        }
         sentences.dedup();
         Ok(sentences)
+    }
+
+    /// Whether `topic` is a mirror with its own retention settings, and `changes` reset them all.
+    /// `false` for a user who may not describe links.
+    async fn ends_own_retention(
+        &self,
+        topic: &str,
+        changes: &[ConfigChange],
+    ) -> Result<bool, ClientError> {
+        let is_reset = |key: &&str| {
+            changes.iter().any(|it| matches!(it, ConfigChange::Reset(name) if name == key))
+        };
+        if !RETENTION_CONFIGS.iter().any(is_reset) || !self.has_inspect().await? {
+            return Ok(false);
+        }
+        let links = self.links(None).await.unwrap_or_default();
+        let mut mirrors = links.iter().flat_map(|it| &it.topics);
+        Ok(mirrors.any(|mirror| {
+            let is_own = |key: &&str| mirror.overrides.iter().any(|it| it == key);
+            let own = Vec::from_iter(RETENTION_CONFIGS.into_iter().filter(is_own));
+            mirror.name == topic
+                && mirror.phase != "promoted"
+                && !own.is_empty()
+                && own.iter().all(is_reset)
+        }))
     }
 
     async fn deletions_between(&self, view: &TopicView, old: Policy, new: Policy) -> Vec<String> {

@@ -297,8 +297,10 @@ impl Shared {
                 Some(found) => {
                     self.positions.borrow_mut().looked_up(*id, *generation, found.offset.max(0));
                     // A mirror's batches have lower epochs than its leader, so only this one shows
-                    // a truncation.
-                    if requested.timestamp == LATEST && found.leader_epoch >= 0 {
+                    // a truncation. A timestamp that no record has reached also yields the end.
+                    let is_end = requested.timestamp == LATEST
+                        || requested.timestamp >= 0 && found.timestamp < 0;
+                    if is_end && found.leader_epoch >= 0 {
                         let (generation, next, epoch) =
                             (*generation, found.offset, found.leader_epoch);
                         self.parts.borrow_mut()[id.0].last_batch =

@@ -309,6 +309,26 @@ fn send_waits_for_memory_and_try_send_does_not() {
 }
 
 #[test]
+fn close_ends_a_send_that_waits_for_memory() {
+    with_fake_broker(9, async |fake, cluster| {
+        fake.plan(|api| match api {
+            Api::Produce => Fault::Delay(Duration::from_millis(100)),
+            _ => Fault::None,
+        });
+        let config = ProducerConfig { memory_bytes: 4_000, batch_bytes: 500, ..fast_config() };
+        let producer = Producer::new(&cluster, config).unwrap();
+        let record = || Record::to("t").value(&[b'x'; 100]);
+        producer.prepare("t").await.unwrap();
+        while producer.try_send(record()).is_ok() {}
+        let before = cluster.world().now();
+        let send = async { (producer.send(record()).await.err(), cluster.world().now()) };
+        let (sent, closed) = futures_lite::future::zip(send, producer.clone().close()).await;
+        assert_eq!(sent, (Some(SendError::Closed), before));
+        closed.unwrap();
+    });
+}
+
+#[test]
 fn flush_and_close_deliver_all_records() {
     with_fake_broker(10, async |fake, cluster| {
         let config = ProducerConfig { linger: Duration::from_secs(3_600), ..fast_config() };

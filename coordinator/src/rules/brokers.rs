@@ -7,7 +7,7 @@ use metadata::config::broker_key;
 use metadata::control::{Lost, Registration};
 use metadata::directories::DirectoryRecord;
 use metadata::record::{BrokerRecord, BrokerState, Record, Resource};
-use metadata::recovery::generation;
+use metadata::recovery::{generation, survivors_before};
 use protocol::mutation::{self, Bug};
 use protocol::{BrokerId, ErrorCode, LeaderEpoch, TopicPartition, formats};
 
@@ -62,7 +62,7 @@ impl Draft<'_> {
             }
         }
         let is_survivor =
-            record.epoch > 0 && generation(record.epoch) < generation(self.image.version().get());
+            record.epoch > 0 && generation(record.epoch) < survivors_before(&self.image);
         let epoch = self.image.version().plus(1).get();
         // A sole broker keeps its leaderships, because no other broker can lead. Its directory and
         // the metadata may both have been restored from a backup, which nothing here can detect.

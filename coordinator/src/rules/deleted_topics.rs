@@ -26,8 +26,14 @@ pub(super) const MARKERS_MAX: usize = 100_000;
 
 /// Returns the deleted topics to purge at the Unix time `now_ms`: those that have expired, those
 /// with a replica on a full disk, and the oldest with a replica on a disk that is almost full.
+///
+/// A topic that was deleted before a quorum recovery is kept until it expires: the lost metadata
+/// may have restored it.
 pub fn topics_to_purge(image: &Image, now_ms: i64) -> Vec<TopicId> {
-    let is_on = |it: &DeletedTopic, state| has_replica_on(image, &it.topic, |found| found == state);
+    let is_on = |it: &DeletedTopic, state| {
+        has_replica_on(image, &it.topic, |found| found == state)
+            && !it.topic.partitions.iter().any(metadata::recovery::awaits_log_ends)
+    };
     let is_due = |it: &&DeletedTopic| it.expires_ms <= now_ms || is_on(it, DiskState::Full);
     let due = image.deleted_topics().filter(is_due);
     let on_low_disk = image.deleted_topics().filter(|it| !is_due(it) && is_on(it, DiskState::Low));
@@ -135,7 +141,14 @@ impl Draft<'_> {
         self.add_record(Record::TopicRestored { topic: id, name });
         for policy in policies {
             // The previous leader has resigned, so even the same broker needs a new epoch.
-            self.update_partition(policy, next_leader_epoch);
+            // Nothing was committed while the topic was deleted, so its replicas stay eligible even
+            // if `min.insync.replicas` was lowered in that time.
+            let partition = self.image.partition(id, policy.id.index);
+            let eligible = partition.map(|it| it.eligible.to_vec()).unwrap_or_default();
+            self.update_partition(policy, |record| {
+                record.eligible = eligible;
+                next_leader_epoch(record);
+            });
         }
         Ok(())
     }

@@ -143,9 +143,11 @@ impl Draft<'_> {
         first: usize,
         assignments: Vec<Vec<BrokerId>>,
     ) {
-        // The former source of a promoted topic may add the same partitions, in epoch 0.
-        let promoted = self.image.links().mirror(topic).and(self.image.topic(topic));
-        let epoch = promoted.and_then(|it| it.partitions.iter().map(|it| it.leader_epoch).max());
+        // The same partitions may have existed in metadata that was lost, or be added by the former
+        // source of a promoted topic. With a higher epoch, consumers detect that their offsets
+        // belong to another log (KIP-320).
+        let existing = self.image.topic(topic).into_iter().flat_map(|it| &it.partitions);
+        let epoch = existing.map(|it| it.leader_epoch).max();
         self.create_partitions_in(epoch.unwrap_or_default(), topic, first, assignments);
     }
 

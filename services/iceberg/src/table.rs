@@ -192,13 +192,10 @@ impl Table {
             for (&index, &(mut end)) in ends.range(0..offsets.partitions.len() as i32) {
                 // A lost record may have replaced or deleted an older one, which counts again.
                 if table.keys.is_some() && view.partition(index).is_some() {
-                    end = LogPosition::at(
-                        admin
-                            .list_offset(&topic.name, index, OffsetQuery::Earliest)
-                            .await?
-                            .offset
-                            .unwrap_or(0),
-                    );
+                    let start =
+                        admin.list_offset(&topic.name, index, OffsetQuery::Earliest).await?;
+                    // If unread records were removed meanwhile, the next read must report the gap.
+                    end = LogPosition::at(start.offset.unwrap_or(0).min(end.offset));
                     let resync = topic.resyncs.get(&index).and_then(|it| it.last());
                     offsets.resyncs.extend(resync.map(|it| (index, it.0)));
                 }

@@ -229,3 +229,19 @@ fn classify(provider: Provider, error: &Error) -> ObjectError {
 fn shorten(text: &str) -> String {
     text.chars().take(MESSAGE_CHARS_MAX).map(|it| if it.is_control() { ' ' } else { it }).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_404_with_an_s3_error_code_means_that_the_object_is_missing() {
+        let classified = |body: &str| {
+            classify(Provider::Amazon, &Error::NotFound { path: "a".into(), source: body.into() })
+        };
+        let missing = classified("<Error><Code>NoSuchKey</Code></Error>");
+        assert!(matches!(missing, ObjectError::NotFound), "{missing}");
+        let from_proxy = classified("404 page not found");
+        assert!(matches!(from_proxy, ObjectError::Retriable(_)), "{from_proxy}");
+    }
+}

@@ -58,6 +58,9 @@ fn documented_acl_commands_work() {
     assert!(!stdout_of(&fixture, &["acl", "list"]).contains("carol"));
     assert!(stdout_of(&fixture, &["acl", "apply", file]).ends_with("added 1, removed 0\n"));
     assert!(stdout_of(&fixture, &["acl", "list"]).contains("carol"));
+    let output = run(&fixture, &["acl", "delete", "--principal", "carol", "--prefixed"]);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("no ACL matches"));
+    assert!(stdout_of(&fixture, &["acl", "list"]).contains("carol"), "her rule is literal");
     fs::write(file, "").unwrap();
     assert!(stdout_of(&fixture, &["acl", "apply", file]).ends_with("added 0, removed 3\n"));
     // Invalid input fails with a helpful message.

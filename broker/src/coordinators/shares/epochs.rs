@@ -25,6 +25,31 @@ pub(super) fn history_of(partition: &Partition) -> Vec<EpochStart> {
         .collect()
 }
 
+/// Returns the history to store for a log with the epochs `own`. If retention has left the log only
+/// one epoch, the earlier ones come from the `stored` history. Without them, a replica that has
+/// diverged in the deleted range would take the state for an offset reset, and skip its records.
+///
+/// # Errors
+/// Those of `epoch_end`, which is the lookup of OffsetForLeaderEpoch in this log.
+pub(super) async fn extend(
+    own: Vec<EpochStart>,
+    stored: &[EpochStart],
+    epoch_end: impl AsyncFn(i32) -> Result<Option<(i32, i64)>, ErrorCode>,
+) -> Result<Vec<EpochStart>, ErrorCode> {
+    let [only] = &own[..] else { return Ok(own) };
+    let mut history = Vec::new();
+    for earlier in stored {
+        if earlier.leader_epoch < only.leader_epoch
+            && earlier.start_offset < only.start_offset
+            && epoch_end(earlier.leader_epoch).await?.is_none_or(|it| it.0 == earlier.leader_epoch)
+        {
+            history.push(earlier.clone());
+        }
+    }
+    history.extend(own);
+    Ok(history.split_off(history.len().saturating_sub(HISTORY_MAX)))
+}
+
 /// Returns the offset below which this log has the same records as a log with the epochs
 /// `history`, oldest first. `epoch_end` is the lookup of OffsetForLeaderEpoch in this log. The
 /// result is `None` if the epochs set no limit.
@@ -76,6 +101,24 @@ mod tests {
         // The replicas led in turns, and neither has the other's epochs.
         assert_eq!(compare(&[(0, 0), (2, 10)], &[(0, 0), (1, 5), (3, 15)]), Some(5));
         assert_eq!(compare(&[(0, 0), (2, 5)], &[(0, 0), (1, 10), (3, 15)]), Some(5));
+    }
+
+    #[test]
+    fn stored_epochs_outlive_their_records() {
+        let start = |(leader_epoch, start_offset)| EpochStart { leader_epoch, start_offset };
+        let extended = |found: fn(i32) -> i32| {
+            let epoch_end = async |epoch| Ok(Some((found(epoch), 20)));
+            let stored = [(0, 0), (1, 20)].map(start);
+            let history = extend(vec![start((2, 20))], &stored, epoch_end);
+            let history = futures_lite::future::block_on(history).unwrap();
+            Vec::from_iter(history.iter().map(|it| (it.leader_epoch, it.start_offset)))
+        };
+        // Retention has deleted offsets 0 to 19 here. The other replica has diverged at offset 10.
+        let history = extended(|epoch| epoch);
+        assert_eq!(history, [(0, 0), (2, 20)]);
+        assert_eq!(compare(&history, &[(0, 0), (1, 10), (3, 25)]), Some(10));
+        // The remote tier shows that this log never had the stored epoch.
+        assert_eq!(extended(|epoch| epoch - 1), [(2, 20)]);
     }
 
     #[test]

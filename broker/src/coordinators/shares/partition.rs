@@ -55,7 +55,7 @@ pub(crate) struct SharePartition {
     /// The state epoch of the loaded state.
     state_epoch: Cell<i32>,
     /// The log's latest epochs, read when this was opened: a former leader's log changes.
-    epoch_history: Vec<EpochStart>,
+    epoch_history: RefCell<Vec<EpochStart>>,
     pub(super) readers: RefCell<Readers>,
     /// The queue of members waiting for records, in arrival order. A new record wakes only the
     /// first.
@@ -101,7 +101,7 @@ impl SharePartition {
         partition: Rc<Partition>,
     ) -> Rc<Self> {
         let share = Rc::new(Self {
-            epoch_history: epochs::history_of(&partition),
+            epoch_history: RefCell::new(epochs::history_of(&partition)),
             applied_settings: RefCell::new(shard.shares.settings_of(shard, &key.group)),
             key,
             partition,
@@ -198,7 +198,11 @@ impl SharePartition {
             let found = self.partition.cached_epoch_end(shard, epoch).await?;
             Ok(found.map(|(epoch, end)| (epoch.get(), end.get())))
         };
-        let end = epochs::divergence_offset(&epoch_history, epoch_end);
+        let end = async {
+            let own = self.epoch_history.borrow().clone();
+            self.epoch_history.replace(epochs::extend(own, &epoch_history, epoch_end).await?);
+            epochs::divergence_offset(&epoch_history, epoch_end).await
+        };
         let end = shard.world.timeout(LOG_WAIT_MAX, end).await;
         let end = end.map_err(|_elapsed| ErrorCode::NotLeaderOrFollower)??;
         if self.partition.has_resigned() {
@@ -226,7 +230,7 @@ impl SharePartition {
             epoch_history: match self.partition.mirror().is_some() && !self.partition.has_resigned()
             {
                 true => epochs::history_of(&self.partition),
-                false => self.epoch_history.clone(),
+                false => self.epoch_history.borrow().clone(),
             },
         };
         persister::write(shard, &self.key, write).await

@@ -76,6 +76,57 @@ fn a_recovery_waits_for_a_newer_broker_but_neither_waits_for_nor_trusts_a_lost_o
 }
 
 #[test]
+fn partitions_that_a_partly_committed_command_missed_are_updated_later() {
+    let mut cluster = Cluster::with(3, &[1, 2, 3], "2");
+    assert_eq!(cluster.controller.complete_partitions(&cluster.image), []);
+    let epoch = cluster.image.broker(broker(1)).unwrap().epoch;
+    let fence = Command::SetBrokerState { broker: broker(1), epoch, state: BrokerState::Fenced };
+    let records = cluster.controller.step(fence, &cluster.image, 0).records;
+    cluster.image.apply_all(&records[..1]).unwrap();
+    assert_eq!(cluster.summary(), "1@0 [1 2 3] ()");
+    cluster.image.apply_all(&cluster.controller.complete_partitions(&cluster.image)).unwrap();
+    assert_eq!(cluster.summary(), "2@1 [2 3] ()");
+}
+
+fn recover(cluster: &mut Cluster, generation: u32) {
+    let (version, records) = first_image(&cluster.image, generation, &[]).unwrap();
+    cluster.image = Image::restore(version, &records).unwrap();
+    cluster.image = Image::restore(version, &cluster.image.snapshot()).unwrap();
+}
+
+#[test]
+fn a_broker_that_joined_empty_does_not_end_the_wait_after_a_repeated_recovery() {
+    let (mut cluster, _) = upgraded();
+    let register = |cluster: &mut Cluster, id, epoch| {
+        let record = BrokerRecord { epoch, ..registration(id) };
+        cluster.run(Command::RegisterBroker(Registration { broker: record, lost: Lost::Nothing }));
+        cluster.image.broker(broker(id)).unwrap().epoch
+    };
+    let mut epoch = 0;
+    for generation in 1..=3 {
+        recover(&mut cluster, generation);
+        epoch = register(&mut cluster, 1, epoch);
+        assert!(cluster.image.balancer().awaits_survivor, "generation {generation}");
+    }
+    register(&mut cluster, 2, 5);
+    assert!(!cluster.image.balancer().awaits_survivor);
+    // Broker 1 may have received records since.
+    recover(&mut cluster, 4);
+    register(&mut cluster, 1, epoch);
+    assert!(!cluster.image.balancer().awaits_survivor);
+}
+
+#[test]
+fn a_partition_that_is_added_after_a_recovery_repeats_no_leader_epoch() {
+    let (mut cluster, TopicPartition { topic, .. }) = upgraded();
+    recover(&mut cluster, 1);
+    cluster.join(1);
+    cluster.grow("t", 2, None).unwrap();
+    let added = &cluster.image.topic(topic).unwrap().partitions[1];
+    assert_eq!((added.leader, added.leader_epoch.get()), (Some(broker(1)), 2_000_000));
+}
+
+#[test]
 fn a_later_recovery_forgets_the_lost_brokers_and_waits_for_one_with_data() {
     let (mut cluster, _) = upgraded();
     for (generation, lost) in [(1, &[broker(3)][..]), (2, &[])] {

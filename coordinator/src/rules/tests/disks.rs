@@ -123,6 +123,43 @@ fn deleted_topic_and_its_successor_survive_a_snapshot() {
 }
 
 #[test]
+fn restored_topic_keeps_its_eligible_replicas_although_the_minimum_was_lowered() {
+    let mut cluster = Cluster::of(3);
+    cluster.run(Command::SetFeature(FORMATS.into(), DISK_STATES));
+    let set_min = |cluster: &mut Cluster, min| {
+        let operation = (OperationKind::Set, "min.insync.replicas", Some(min));
+        cluster.alter(ConfigTarget::Broker(String::new()), &[operation]).unwrap();
+    };
+    set_min(&mut cluster, "2");
+    cluster.create(manually_assigned("t", &[(0, &[1, 3, 2])])).unwrap();
+    for id in [3, 2] {
+        cluster.set(id, BrokerState::Fenced);
+        cluster.set(id, BrokerState::Serving);
+    }
+    assert_eq!(cluster.summary(), "1@0 [1] (2)");
+    let id = cluster.delete_at("t", 10);
+    set_min(&mut cluster, "1");
+    cluster.set(1, BrokerState::Fenced);
+    cluster.restore(id, "t").unwrap();
+    assert_eq!(cluster.summary(), "2@1 [2] ()");
+}
+
+#[test]
+fn a_full_disk_purges_no_topic_that_lost_metadata_may_have_restored() {
+    let mut cluster = Cluster::with_disk_states();
+    let id = cluster.delete_at("t", 10);
+    let (version, records) = metadata::recovery::first_image(&cluster.image, 1, &[]).unwrap();
+    cluster.image = Image::restore(version, &records).unwrap();
+    cluster.join(1);
+    for state in [Low, Full] {
+        cluster.report(1, state);
+        assert_eq!(cluster.image.disk_state(broker(1)), state);
+        assert_eq!(topics_to_purge(&cluster.image, 40), []);
+    }
+    assert_eq!(topics_to_purge(&cluster.image, i64::MAX), [id]);
+}
+
+#[test]
 fn topics_are_purged_when_they_expire_or_their_space_is_needed() {
     let mut cluster = Cluster::with_disk_states();
     for (name, replica) in [("u", 1), ("elsewhere", 2), ("late", 1)] {

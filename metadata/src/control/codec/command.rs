@@ -108,6 +108,7 @@ variants! { BalancerRecord:
     5 Move(partition, details);
     6 Lost(broker, is_lost);
     7 AwaitsSurvivor(awaits);
+    8 AwaitedSince(generation);
 }
 
 variants! { TieringCommand:

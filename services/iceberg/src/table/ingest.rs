@@ -441,6 +441,10 @@ impl Ingest<'_> {
                 }
                 Err((reason, bytes)) => {
                     let offset = batch.next.offset - 1;
+                    self.add_gap(format!(
+                        "the batch that ends at offset {offset} of partition {partition} cannot be \
+                         decoded, so its records have no rows: {reason}"
+                    ));
                     let record = RecordView {
                         topic: "",
                         partition,

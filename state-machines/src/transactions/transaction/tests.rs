@@ -292,3 +292,21 @@ fn end_txn_matches_kafkas_state_table() {
         assert_eq!(end_txn(state, 4, true, 0).0, Fenced, "{state:?}");
     }
 }
+
+#[test]
+fn transaction_has_a_limited_number_of_topics() {
+    for (count, is_accepted) in [(TOPICS_MAX, true), (TOPICS_MAX + 1, false)] {
+        let (mut out, now) = (Vec::new(), Now { at: Nanos::ZERO, wall_ms: 1 });
+        let producer = ProducerIdAndEpoch { id: 7, epoch: 5 };
+        let params = AddPartitionsParams { producer, version: 2, connected: Nanos::ZERO };
+        let of_topic = |topic: usize| [0, 1].map(|index| (Rc::from(topic.to_string()), index));
+        let partitions = Vec::from_iter((0..count).flat_map(of_topic));
+        transaction_in(TxnState::Ongoing).add(now, 0, params, &partitions, &mut out);
+        match is_accepted {
+            true => assert!(matches!(out[..], [Action::Write(_)])),
+            false => {
+                assert!(matches!(out[..], [Action::Respond(0, Err(ErrorCode::InvalidRequest))]));
+            }
+        }
+    }
+}
