@@ -47,6 +47,9 @@ impl Draft<'_> {
         let has_directories = !self.image.directories(broker).is_empty();
         let is_older_copy = record.epoch < record.served && !has_directories;
         let is_replaced = known.is_none();
+        // The metadata may be a backup from the wait for a survivor, which this broker then ended.
+        let is_known_survivor =
+            known.is_some_and(|it| generation(it.epoch) < survivors_before(&self.image));
         // A failover can commit only the first Raft entries of this command. If those held the new
         // directory id, a retry would not see that the disk was replaced. So the broker first
         // leaves all ISRs and eligible sets.
@@ -61,8 +64,8 @@ impl Draft<'_> {
                 });
             }
         }
-        let is_survivor =
-            record.epoch > 0 && generation(record.epoch) < survivors_before(&self.image);
+        let is_survivor = record.epoch > 0
+            && (generation(record.epoch) < survivors_before(&self.image) || is_known_survivor);
         let epoch = self.image.version().plus(1).get();
         // A sole broker keeps its leaderships, because no other broker can lead. Its directory and
         // the metadata may both have been restored from a backup, which nothing here can detect.

@@ -37,11 +37,16 @@ pub(super) async fn extend(
     epoch_end: impl AsyncFn(i32) -> Result<Option<(i32, i64)>, ErrorCode>,
 ) -> Result<Vec<EpochStart>, ErrorCode> {
     let [only] = &own[..] else { return Ok(own) };
+    // This leader has checked its own history before. A lookup could wait for the object store.
+    let is_checked = stored.last().is_some_and(|it| it.leader_epoch == only.leader_epoch);
     let mut history = Vec::new();
     for earlier in stored {
         if earlier.leader_epoch < only.leader_epoch
             && earlier.start_offset < only.start_offset
-            && epoch_end(earlier.leader_epoch).await?.is_none_or(|it| it.0 == earlier.leader_epoch)
+            && (is_checked
+                || epoch_end(earlier.leader_epoch)
+                    .await?
+                    .is_none_or(|it| it.0 == earlier.leader_epoch))
         {
             history.push(earlier.clone());
         }
@@ -119,6 +124,15 @@ mod tests {
         assert_eq!(compare(&history, &[(0, 0), (1, 10), (3, 25)]), Some(10));
         // The remote tier shows that this log never had the stored epoch.
         assert_eq!(extended(|epoch| epoch - 1), [(2, 20)]);
+    }
+
+    #[test]
+    fn leader_extends_its_own_history_while_the_object_store_is_down() {
+        let start = |(leader_epoch, start_offset)| EpochStart { leader_epoch, start_offset };
+        let stored = [(0, 0), (1, 50)].map(start);
+        let epoch_end = async |_| Err(ErrorCode::KafkaStorageError);
+        let history = extend(vec![start((1, 70))], &stored, epoch_end);
+        assert_eq!(futures_lite::future::block_on(history).map(|it| it.len()), Ok(2));
     }
 
     #[test]

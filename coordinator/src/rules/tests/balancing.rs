@@ -108,8 +108,14 @@ fn a_broker_that_joined_empty_does_not_end_the_wait_after_a_repeated_recovery() 
         epoch = register(&mut cluster, 1, epoch);
         assert!(cluster.image.balancer().awaits_survivor, "generation {generation}");
     }
-    register(&mut cluster, 2, 5);
+    let backup = cluster.image.clone();
+    let later = register(&mut cluster, 2, 5);
     assert!(!cluster.image.balancer().awaits_survivor);
+    let current = std::mem::replace(&mut cluster.image, backup);
+    recover(&mut cluster, 4);
+    register(&mut cluster, 2, later);
+    assert!(!cluster.image.balancer().awaits_survivor, "the backup knows its directory");
+    cluster.image = current;
     // Broker 1 may have received records since.
     recover(&mut cluster, 4);
     register(&mut cluster, 1, epoch);
