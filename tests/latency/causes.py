@@ -55,8 +55,10 @@ def device_shared(rig):
     for _ in range(80):
         reader.call(*request)
     with rig.victims(count=24, pause=0.02), frozen(backing):
+        # Freezing blocks only writes. The read stalls if it is queued behind one of them.
+        time.sleep(0.1)
         reader.send(*fetch("old", 0, 0))
-        time.sleep(0.8)
+        time.sleep(0.7)
     reader.receive()
     return {"purpose": "cold-read"}
 
@@ -335,11 +337,18 @@ def loop_lag(rig):
     assert after_stall > 0.25 >= lag(), f"loop lag {after_stall} s after the stall, {lag()} s at the end"
 
 
+def slow_sends(summary, slow_ms):
+    """The number of requests that spent more than `slow_ms` in the stage `send`."""
+    sends = [it["latency"] for api in summary["apis"] for it in api["stages"] if it["stage"] == "send"]
+    return sum(count for it in sends for micros, count in it["buckets"] if micros > slow_ms * 1000)
+
+
 def judge(rig, cause, expected):
     """Compares the broker's reports with the clients' measurements."""
     time.sleep(0.3)
     broker = rig.brokers[0]
-    causes = broker.inspect("latency-summary", from_unix_us=rig.began)["causes"]
+    summary = broker.inspect("latency-summary", from_unix_us=rig.began)
+    causes = summary["causes"]
     incidents = broker.inspect("latency-incidents", from_unix_us=rig.began)["incidents"]
     planted = next((it for it in causes if it["cause"] == cause), {"requests": 0, "total_ms": 0})
     affected = [it for it in rig.measured if it > rig.slow_ms]
@@ -350,7 +359,11 @@ def judge(rig, cause, expected):
     incident = max((it for it in incidents if it["cause"] == cause), key=lambda it: it["duration_ms"], default=None)
     matches = lambda found, wanted: wanted in found if isinstance(found, str) else found == wanted
     is_named = incident and all(matches(incident["evidence"][key], it) for key, it in expected.items())
-    passed = first >= 0.95 and 0.8 <= duration <= 1.2 and is_named
+    # If the shard stops right after it sends a response, the broker counts the stall for that
+    # request, but the client does not. See "Limits" in docs/internals/latency.md.
+    unnoticed = slow_sends(summary, rig.slow_ms) if cause in ("paused", "preempted") else 0
+    duration_max = 1.2 * (1 + unnoticed / max(1, len(affected)))
+    passed = first >= 0.95 and 0.8 <= duration <= duration_max and is_named
     details = f"first for {first:4.0%} of {len(affected):>3}, {duration:4.0%} of their time"
     details += f": {incident['explanation']}" if incident else ""
     if not passed:
