@@ -47,7 +47,9 @@ impl Draft<'_> {
         let has_directories = !self.image.directories(broker).is_empty();
         let is_older_copy = record.epoch < record.served && !has_directories;
         let is_replaced = known.is_none();
-        // The metadata may be a backup from the wait for a survivor, which this broker then ended.
+        // After a quorum recovery, the cluster waits for a survivor: a broker with data from before
+        // the recovery. If the metadata was restored from a backup, a survivor may report a newer
+        // broker epoch, so also accept the epoch that the metadata has for the same directory.
         let is_known_survivor =
             known.is_some_and(|it| generation(it.epoch) < survivors_before(&self.image));
         // A failover can commit only the first Raft entries of this command. If those held the new

@@ -37,7 +37,8 @@ pub(super) async fn extend(
     epoch_end: impl AsyncFn(i32) -> Result<Option<(i32, i64)>, ErrorCode>,
 ) -> Result<Vec<EpochStart>, ErrorCode> {
     let [only] = &own[..] else { return Ok(own) };
-    // This leader has checked its own history before. A lookup could wait for the object store.
+    // If `stored` ends in the same leader epoch as this log, its earlier entries were already
+    // compared with this log. Skip the lookups, which block while the object store is down.
     let is_checked = stored.last().is_some_and(|it| it.leader_epoch == only.leader_epoch);
     let mut history = Vec::new();
     for earlier in stored {
