@@ -68,10 +68,10 @@ def until(what, condition, seconds=180):
     return result
 
 
-def http_get(address, path, accept="*/*"):
+def http_get(address, path, accept="*/*", timeout=30):
     """Returns the body of a response from `address` (host:port), bypassing any proxy."""
     request = urllib.request.Request(f"http://{address}{path}", headers={"Accept": accept})
-    with _without_proxy.open(request, timeout=30) as response:
+    with _without_proxy.open(request, timeout=timeout) as response:
         return response.read().decode()
 
 
@@ -162,8 +162,15 @@ class Node:
 
     def resident_mib(self):
         """Includes the services process, without the pages of the binary, which both share."""
-        children = sum(self._proc_field("status", "RssAnon", it) for it in self.children())
-        return (self._proc_field("status", "VmRSS") + children) / 1024
+        return self._proc_field("status", "VmRSS") / 1024 + self.services_mib()
+
+    def anonymous_mib(self):
+        """The broker's resident memory without the pages of the binary, which the kernel can drop."""
+        return self._proc_field("status", "RssAnon") / 1024
+
+    def services_mib(self):
+        """Like `anonymous_mib`, for the services process."""
+        return sum(self._proc_field("status", "RssAnon", it) for it in self.children()) / 1024
 
     def peak_resident_mib(self):
         return self._proc_field("status", "VmHWM") / 1024

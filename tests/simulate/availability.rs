@@ -80,7 +80,8 @@ pub(crate) async fn check(operator: &mut Operator<'_>, action: Action) {
     }));
     let observe = async {
         let began = world.now();
-        let mut observer = Observer { blocked: &blocked, removed_within, epochs: BTreeMap::new() };
+        let (epochs, were_in_sync) = Default::default();
+        let mut observer = Observer { blocked: &blocked, removed_within, epochs, were_in_sync };
         loop {
             let topics = describe_all(&world, &admin).await;
             for topic in &topics {
@@ -160,6 +161,8 @@ struct Observer<'a> {
     removed_within: Duration,
     /// By topic, partition index and leader epoch.
     epochs: BTreeMap<(String, i32, i32), Epoch>,
+    /// The replicas that were seen in the ISR, by topic and partition index.
+    were_in_sync: BTreeMap<(String, i32), BTreeSet<i32>>,
 }
 
 impl Observer<'_> {
@@ -175,8 +178,12 @@ impl Observer<'_> {
         let epoch = self.epochs.entry((name.to_owned(), partition.index, partition.leader_epoch));
         let epoch = epoch.or_insert(Epoch { since: now, removed: BTreeSet::new() });
         let lasted = now.since(epoch.since);
-        let is_unreachable =
-            partition.replicas.len() > 1 && blocked.reaching(leader, &partition.replicas) == 1;
+        let were_in_sync = self.were_in_sync.entry((name.to_owned(), partition.index)).or_default();
+        were_in_sync.extend(&partition.in_sync);
+        // A replica that was added during the fault has no records, so it cannot take over.
+        let has_successor =
+            partition.replicas.iter().any(|it| *it != leader && were_in_sync.contains(it));
+        let is_unreachable = has_successor && blocked.reaching(leader, &partition.replicas) == 1;
         assert!(
             !is_unreachable || !blocked.can_be_led(partition) || lasted < REPLACED_WITHIN,
             "no follower can reach the leader of {name} for {lasted:?}: {partition:?}"

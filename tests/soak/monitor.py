@@ -7,16 +7,22 @@ import sys
 import threading
 import traceback
 from collections import Counter, defaultdict, namedtuple
+from http.client import HTTPException
 from statistics import median_low
 
+from cluster import ADMIN_PORT, address
 from history import GROUPS
+from launcher import http_get
 from readers import PIPELINE
 
 SAMPLE_INTERVAL = 5
 
 # A broker keeps the files of existing segments open, up to a limit, so their number follows the
 # data. `descriptors` counts all others, including those of deleted segments.
-Sample = namedtuple("Sample", "seconds pid resident_mib descriptors segment_files threads metadata_bytes")
+# `broker_mib` and `services_mib` are the parts of `resident_mib` that the two processes allocated.
+# `pool_mib` is the part of `broker_mib` that holds the log cache and the I/O buffers.
+Sample = namedtuple("Sample", "seconds pid resident_mib broker_mib services_mib pool_mib "
+                              "descriptors segment_files threads metadata_bytes")
 SEGMENT_FILE = re.compile(r"/topics/.*\.(log|index)$")
 
 
@@ -27,6 +33,15 @@ def open_files(pid):
         with contextlib.suppress(FileNotFoundError):
             files.append(os.readlink(f"/proc/{pid}/fd/{descriptor}"))
     return files
+
+
+def pool_mib(node):
+    """Returns the size of a node's buffer pools, or 0 if a fault prevents a response."""
+    try:
+        page = http_get(f"{address(node.id)}:{ADMIN_PORT}", "/metrics", timeout=1)
+    except (OSError, HTTPException):
+        return 0
+    return sum(map(float, re.findall(r"^corelog_pool_(?:used|free)_bytes\S* (\S+)", page, re.M))) / 2**20
 
 
 class Monitor(threading.Thread):
@@ -66,7 +81,8 @@ class Monitor(threading.Thread):
         try:
             files, threads = open_files(process.pid), len(os.listdir(f"/proc/{process.pid}/task"))
             segment_files = sum(1 for it in files if SEGMENT_FILE.search(it))
-            return Sample(round(self.report.seconds()), process.pid, round(node.resident_mib()),
+            memory = map(round, (node.resident_mib(), node.anonymous_mib(), node.services_mib(), pool_mib(node)))
+            return Sample(round(self.report.seconds()), process.pid, *memory,
                           len(files) - segment_files, segment_files, threads, metadata_bytes)
         # A fault has just ended the process.
         except (OSError, TypeError):
