@@ -461,6 +461,9 @@ impl Log {
             let until = held.unwrap_or(range.end).min(range.end);
             let block = self.load_from_disk(store, base, at..until).await?;
             chunk.push(&block).map_err(short)?;
+            // The file may be short, and the bytes from memory must keep their positions.
+            let missing = ((until - at) as usize).saturating_sub(block.len());
+            chunk.push_with(missing, |bytes| bytes.fill(0)).map_err(short)?;
             at = until;
         }
         Ok(chunk.slice(0..chunk.len()).into())

@@ -280,7 +280,9 @@ impl Log {
                     // Later batches are not in the file yet, and the journal still has them.
                     let later = it.pending.iter().find(|entry| entry.position >= it.flushed);
                     let end = later.map_or(it.end, |entry| it.base + i64::from(entry.relative));
-                    (it.name(), it.flushed.min(it.length), it.base..end)
+                    // The file does not need the padding after its last batch.
+                    let length = later.map_or(it.length, |entry| entry.position - entry.gap);
+                    (it.name(), it.flushed.min(length), it.base..end)
                 })
                 .collect()
         });

@@ -310,6 +310,25 @@ fn r13_short_segment_file_is_quarantined() {
 }
 
 #[test]
+fn r13_a_file_that_lacks_only_padding_loses_nothing() {
+    let segment = index_file(0).with_extension("log");
+    let write = async |world: World| {
+        let (store, _) = open(&world).await;
+        append(&store, &create(&store, 0).await, 100).await;
+        store.flush().await.unwrap();
+    };
+    let cut = |disk: &SimDisk| disk.plant(&segment, &disk.peek(&segment).unwrap()[..3000]).unwrap();
+    crash_scenario(write, cut, async |world| {
+        let (store, _) = open(&world).await;
+        let log = store.log(partition(0)).unwrap();
+        // The new batch follows the padding, and is only in memory.
+        append_without_waiting(&log, 100);
+        assert_eq!(log.verify(Offset::ZERO, 1 << 20).await.unwrap(), Offset::new(2));
+        assert!(!log.has_lost_data());
+    });
+}
+
+#[test]
 fn r14_r15_unknown_files_are_moved_not_deleted() {
     let damage = |disk: &SimDisk| {
         disk.plant(index_file(0).with_file_name("what.is.this"), b"?").unwrap();
