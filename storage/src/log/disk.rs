@@ -461,7 +461,8 @@ impl Log {
             let until = held.unwrap_or(range.end).min(range.end);
             let block = self.load_from_disk(store, base, at..until).await?;
             chunk.push(&block).map_err(short)?;
-            // The file may be short, and the bytes from memory must keep their positions.
+            // A truncated file returns fewer bytes than requested. Fill up with zeros, so that the
+            // unflushed bytes that follow stay at their positions. Checksums reveal any real loss.
             let missing = ((until - at) as usize).saturating_sub(block.len());
             chunk.push_with(missing, |bytes| bytes.fill(0)).map_err(short)?;
             at = until;

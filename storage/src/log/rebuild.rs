@@ -280,7 +280,8 @@ impl Log {
                     // Later batches are not in the file yet, and the journal still has them.
                     let later = it.pending.iter().find(|entry| entry.position >= it.flushed);
                     let end = later.map_or(it.end, |entry| it.base + i64::from(entry.relative));
-                    // The file does not need the padding after its last batch.
+                    // Only zeros follow the last flushed batch, up to the end of its block. A file
+                    // that was truncated within those zeros has lost no records.
                     let length = later.map_or(it.length, |entry| entry.position - entry.gap);
                     (it.name(), it.flushed.min(length), it.base..end)
                 })

@@ -321,7 +321,8 @@ fn r13_a_file_that_lacks_only_padding_loses_nothing() {
     crash_scenario(write, cut, async |world| {
         let (store, _) = open(&world).await;
         let log = store.log(partition(0)).unwrap();
-        // The new batch follows the padding, and is only in memory.
+        // This batch starts in the next block and is not flushed, so `verify` reads the first batch
+        // from the truncated file and this one from memory.
         append_without_waiting(&log, 100);
         assert_eq!(log.verify(Offset::ZERO, 1 << 20).await.unwrap(), Offset::new(2));
         assert!(!log.has_lost_data());
