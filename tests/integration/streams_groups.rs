@@ -194,12 +194,19 @@ fn config(client: &mut Client, topic: &str, name: &str) -> String {
     reply.results[0].configs[0].value.unwrap_or_default().to_owned()
 }
 
+/// The group's error code, state and number of members, once the coordinator has loaded it.
 fn state(client: &mut Client) -> (ErrorCode, String, usize) {
     let request = StreamsGroupDescribeRequest { group_ids: vec!["g"], ..Default::default() };
-    let response = client.call(Api::StreamsGroupDescribe, 1, &request);
-    let reply = response.read::<StreamsGroupDescribeResponse<'_>>();
-    let group = &reply.groups[0];
-    (group.error_code, group.group_state.to_owned(), group.members.len())
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        let response = client.call(Api::StreamsGroupDescribe, 1, &request);
+        let reply = response.read::<StreamsGroupDescribeResponse<'_>>();
+        let group = &reply.groups[0];
+        if group.error_code != ErrorCode::CoordinatorLoadInProgress || Instant::now() > deadline {
+            return (group.error_code, group.group_state.to_owned(), group.members.len());
+        }
+        std::thread::sleep(PAUSE);
+    }
 }
 
 #[test]
@@ -323,7 +330,7 @@ fn large_topology_is_accepted_and_too_many_tags_are_rejected() {
     server.kill_and_restart();
     let mut client = server.connect();
     find(&mut client);
-    assert_eq!(state(&mut client).2, 1);
+    assert_eq!(state(&mut client), (ErrorCode::None, "NotReady".to_owned(), 1));
 }
 
 #[test]
