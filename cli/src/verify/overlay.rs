@@ -5,6 +5,8 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
+use super::bytes::BLOCK;
+
 /// Read-ahead size for segment files.
 const READ_BYTES: usize = 4 << 20;
 
@@ -84,18 +86,20 @@ impl<'a> SegmentBytes<'a> {
             let ahead = (count.max(READ_BYTES) as u64).min(in_file);
             // Read ahead only from the file; take exactly the requested bytes from the journal.
             let from_file = ahead as usize;
-            self.cache.resize(from_file.max(count), 0);
             if from_file > 0 {
                 let Some(file) = self.file else { return Ok(None) };
-                match file.read_exact_at(&mut self.cache[..from_file], position) {
-                    Ok(()) => {}
-                    Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                        self.cache.clear();
-                        return Ok(None);
-                    }
-                    Err(error) => return Err(error),
+                let size = file.metadata()?.len();
+                // A file may lack the padding of its last block (recovery rule R13).
+                let available = size.next_multiple_of(BLOCK as u64).saturating_sub(position);
+                let available = available.min(ahead) as usize;
+                if available < from_file.min(count) {
+                    return Ok(None);
                 }
+                self.cache.resize(available, 0);
+                let stored = size.saturating_sub(position).min(ahead) as usize;
+                file.read_exact_at(&mut self.cache[..stored], position)?;
             }
+            self.cache.resize(self.cache.len().max(count), 0);
             if from_file < count
                 && !self.overlay.copy(position + ahead, &mut self.cache[from_file..count])
             {

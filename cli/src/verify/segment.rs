@@ -21,6 +21,8 @@ pub(super) struct Batch {
     pub(super) position: u64,
     pub(super) end: u64,
     pub(super) base: i64,
+    /// The offset after the batch's last one.
+    pub(super) next: i64,
     pub(super) max_timestamp: i64,
 }
 
@@ -108,11 +110,6 @@ pub(super) fn check(
             }
             None => 0,
         };
-        if size < u64::from(segment.flushed.min(segment.length)) {
-            let what =
-                format!("the file has {size} bytes of {} that were flushed", segment.flushed);
-            report.add_offsets_finding((&path, size), (segment.base, segment.end), what);
-        }
         let overlay = replica.overlays.get(&segment.base).unwrap_or(&none);
         let bytes = SegmentBytes::new(file.as_ref(), segment.flushed.into(), overlay);
         let mut walk = SegmentScan {
@@ -129,6 +126,13 @@ pub(super) fn check(
         report.counts.segments += 1;
         progress.advance(segment.length.into());
         let (batches, mut bytes) = (walk.batches, walk.bytes);
+        if size < u64::from(segment.flushed.min(segment.length))
+            && !lacks_only_padding(&batches, size)
+        {
+            let what =
+                format!("the file has {size} bytes of {} that were flushed", segment.flushed);
+            report.add_offsets_finding((&path, size), (segment.base, segment.end), what);
+        }
         for (group_file, at, extent) in
             replica.extents.iter().filter(|(_, _, extent)| extent.segment == segment.base)
         {
@@ -155,6 +159,13 @@ pub(super) fn check(
         index::check(directory, &subject, (&batches, &mut bytes), report)?;
     }
     accept_leftovers(directory, (&dir, replica), expected_files, report)
+}
+
+/// Whether a file of `size` bytes ends between two batches with consecutive offsets. The second one
+/// is then in the journal.
+fn lacks_only_padding(batches: &[Batch], size: u64) -> bool {
+    let mut pairs = batches.windows(2);
+    pairs.any(|it| (it[0].end..=it[1].position).contains(&size) && it[0].next == it[1].base)
 }
 
 /// Accepts files left by an interrupted compaction, truncation, roll or deletion: a segment that
@@ -343,7 +354,7 @@ impl SegmentScan<'_> {
         self.in_hole = false;
         self.next = after.max(self.next);
         let max_timestamp = header.max_timestamp;
-        self.batches.push(Batch { position, end, base: header.base, max_timestamp });
+        self.batches.push(Batch { position, end, base: header.base, next: after, max_timestamp });
         Ok(Step::Batch { end })
     }
 

@@ -172,6 +172,17 @@ fn bytes_beyond_logical_length_are_ignored() {
 }
 
 #[test]
+fn truncated_file_is_reported_unless_it_lacks_only_padding() {
+    let fixture = Fixture::new();
+    let path = fixture.dir.path().join(Fixture::segment(0));
+    let file = std::fs::File::options().write(true).open(path).unwrap();
+    file.set_len(fixture.sealed_length as u64).unwrap();
+    assert_eq!(findings(&fixture), []);
+    file.set_len(fixture.sealed_length as u64 - 1).unwrap();
+    assert_ne!(findings(&fixture), []);
+}
+
+#[test]
 fn nonzero_padding_is_reported() {
     let fixture = Fixture::new();
     fixture.flip(&Fixture::segment(0), fixture.sealed_length + 1);

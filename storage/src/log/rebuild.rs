@@ -7,13 +7,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use protocol::batch::{HEADER_BYTES, RawBatch};
-use runtime::ReadBlock;
+use runtime::{ReadBlock, TaskClass};
 
 use crate::error::ReadError;
 use crate::limits::{BLOCK_BYTES, INDEX_PAGE_ENTRIES_WANTED, PAGE_BYTES, round_up};
 use crate::log::Log;
 use crate::log::disk::io_error;
 use crate::log::state::{BatchPlacement, SegmentState};
+use crate::segment::SegmentName;
 use crate::segment::index::{IndexEntry, IndexPage, SegmentIdentity};
 use crate::segment::walk::{batch_bytes, header_at, next_offset};
 use crate::store::{RecoveryRule, StoreInner};
@@ -78,6 +79,29 @@ impl SegmentReader {
 pub(super) async fn wait_for_files(store: &StoreInner) {
     let progress = store.memory.io_progress.notified();
     let _either = store.world.timeout(FLUSH_WAIT_TIMEOUT, progress).await;
+}
+
+/// What a segment's file must hold, according to the log state at one moment.
+struct ExpectedFile {
+    name: SegmentName,
+    /// In bytes.
+    length: u32,
+    offsets: Range<i64>,
+    /// The value of [`Log::truncations`] at that moment.
+    truncations: u32,
+}
+
+impl ExpectedFile {
+    fn of(segment: &SegmentState, truncations: u32) -> Self {
+        // Later batches are not in the file yet, and the journal still has them.
+        let later = segment.pending.iter().find(|entry| entry.position >= segment.flushed);
+        let end = later.map_or(segment.end, |entry| segment.base + i64::from(entry.relative));
+        // Only zeros follow the last flushed batch, up to the end of its block. A file that was
+        // truncated within those zeros has lost no records.
+        let length = later.map_or(segment.length, |entry| entry.position - entry.gap);
+        let (name, offsets) = (segment.name(), segment.base..end);
+        Self { name, length: segment.flushed.min(length), offsets, truncations }
+    }
 }
 
 impl Log {
@@ -273,35 +297,52 @@ impl Log {
     pub async fn check_file_lengths(&self) -> Result<(), ReadError> {
         let store = self.0.store.upgrade().ok_or(ReadError::Deleted)?;
         let _directory = self.use_directory().ok_or(ReadError::Deleted)?;
-        let segments: Vec<_> = self.with_state(|state| {
+        let files: Vec<_> = self.with_state(|state| {
             let flushed = state.segments.iter().filter(|it| it.flushed > 0);
-            flushed
-                .map(|it| {
-                    // Later batches are not in the file yet, and the journal still has them.
-                    let later = it.pending.iter().find(|entry| entry.position >= it.flushed);
-                    let end = later.map_or(it.end, |entry| it.base + i64::from(entry.relative));
-                    // Only zeros follow the last flushed batch, up to the end of its block. A file
-                    // that was truncated within those zeros has lost no records.
-                    let length = later.map_or(it.length, |entry| entry.position - entry.gap);
-                    (it.name(), it.flushed.min(length), it.base..end)
-                })
-                .collect()
+            flushed.map(|it| ExpectedFile::of(it, self.truncations())).collect()
         });
-        let truncations = self.truncations();
-        for (name, expected_len, offsets) in segments {
-            let base = name.base;
-            let is_current =
-                || self.truncations() == truncations && self.segment_name(base) == Some(name);
-            let length = match store.read_file(self, base).await {
+        for expected in files {
+            let length = match store.read_file(self, expected.name.base).await {
                 Ok(file) => file.len().await.map_err(io_error)?,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
                 Err(error) => return Err(io_error(error)),
             };
-            if length < u64::from(expected_len) && is_current() {
-                let lost = self.offsets_beyond(&store, base, length, offsets).await?;
-                if is_current() {
-                    self.mark_lost(&store, lost, RecoveryRule::R13);
-                }
+            self.check_file_length(&store, expected, length).await?;
+        }
+        Ok(())
+    }
+
+    /// Applies rule R13 to a segment file of `length` bytes that is about to be extended. After
+    /// that, the zeros in place of the missing batches could pass for padding.
+    pub(crate) fn check_before_extending(&self, base: i64, length: u64) {
+        let expected = self.with_state(|state| {
+            state.segment(base).map(|it| ExpectedFile::of(it, self.truncations()))
+        });
+        let short = expected.filter(|it| length < u64::from(it.length));
+        let Some((expected, store)) = short.zip(self.0.store.upgrade()) else { return };
+        // The check may rebuild the index, which must not delay the write.
+        let log = self.clone();
+        store.world.clone().spawn(TaskClass::Serve, async move {
+            let Some(_directory) = log.use_directory() else { return };
+            if let Err(error) = log.check_file_length(&store, expected, length).await {
+                tracing::warn!(partition = %log.partition(), base, %error, "failed to find the offsets that a short segment file lacks");
+            }
+        });
+    }
+
+    async fn check_file_length(
+        &self,
+        store: &Rc<StoreInner>,
+        expected: ExpectedFile,
+        length: u64,
+    ) -> Result<(), ReadError> {
+        let ExpectedFile { name, offsets, truncations, .. } = expected;
+        let is_current =
+            || self.truncations() == truncations && self.segment_name(name.base) == Some(name);
+        if length < u64::from(expected.length) && is_current() {
+            let lost = self.offsets_beyond(store, name.base, length, offsets).await?;
+            if is_current() {
+                self.mark_lost(store, lost, RecoveryRule::R13);
             }
         }
         Ok(())

@@ -137,6 +137,7 @@ impl StoreInner {
             }
             length
         } else {
+            log.check_before_extending(base, length);
             // Preallocate half the current size, up to a limit. Slow logs stay small, and the
             // average overhead is a quarter of the data.
             let ahead = if sealed { 0 } else { (upto / 2).min(self.config.tuning.allocate_bytes) };

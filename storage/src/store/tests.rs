@@ -330,6 +330,27 @@ fn r13_a_file_that_lacks_only_padding_loses_nothing() {
 }
 
 #[test]
+fn r13_a_short_file_is_noticed_if_a_write_extends_it_before_any_read() {
+    let segment = index_file(0).with_extension("log");
+    let write = async |world: World| {
+        let (store, _) = open(&world).await;
+        let log = create(&store, 0).await;
+        append(&store, &log, 100).await;
+        append(&store, &log, 100).await;
+        store.flush().await.unwrap();
+    };
+    let kept = batch_of(100).len();
+    let cut = |disk: &SimDisk| disk.plant(&segment, &disk.peek(&segment).unwrap()[..kept]).unwrap();
+    crash_scenario(write, cut, async |world| {
+        let (store, _) = open(&world).await;
+        let log = store.log(partition(0)).unwrap();
+        append(&store, &log, 100).await;
+        store.flush().await.unwrap();
+        assert!(log.has_lost_data());
+    });
+}
+
+#[test]
 fn r14_r15_unknown_files_are_moved_not_deleted() {
     let damage = |disk: &SimDisk| {
         disk.plant(index_file(0).with_file_name("what.is.this"), b"?").unwrap();
