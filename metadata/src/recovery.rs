@@ -8,6 +8,7 @@
 use protocol::mutation::{self, Bug};
 use protocol::{BrokerId, LeaderEpoch, Offset, TopicId, formats};
 
+use crate::backup::Backup;
 use crate::balancer::BalancerRecord;
 use crate::links::{Link, LinkRecord, MirrorPartition};
 use crate::record::{BrokerRecord, BrokerState, PartitionRecord};
@@ -86,6 +87,35 @@ pub fn known_peers(image: &Image, own: BrokerId) -> impl Iterator<Item = Record>
             ..it.clone()
         })
     })
+}
+
+/// The cluster's claim on its object store, for a broker to keep.
+pub fn known_claim(image: &Image) -> Option<Record> {
+    image.store_claim().map(Record::StoreClaimed)
+}
+
+/// Whether `image`, the controller's current metadata, lacks changes that the broker `own` saw in
+/// the same recovery generation. `registration` is the broker epoch in the broker's directories,
+/// and `kept` its copy of metadata records.
+///
+/// A controller that starts from an old disk adds records by itself, so its version can pass the
+/// broker's. Only brokers advance broker epochs and the claim on the object store.
+pub fn is_rolled_back(
+    image: &Image,
+    own: BrokerId,
+    registration: i64,
+    kept: Option<&Backup>,
+) -> bool {
+    let version = image.version().get();
+    let is_current = |it: &i64| generation(*it) == generation(version);
+    let epoch = image.broker(own).map(|it| it.epoch).filter(is_current);
+    let sequence = image.store_claim().map(|it| it.sequence);
+    let is_later_claim =
+        |it: &Record| matches!(it, Record::StoreClaimed(claim) if Some(claim.sequence) > sequence);
+    let kept = kept.filter(|it| is_current(&it.version.get()));
+    is_current(&registration) && registration > epoch.unwrap_or(version)
+        || kept
+            .is_some_and(|it| it.version.get() > version || it.records.iter().any(is_later_claim))
 }
 
 /// A broker's own directories, if they are listed, for it to keep.

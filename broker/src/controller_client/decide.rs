@@ -42,6 +42,13 @@ pub(crate) enum ChangeError {
          the recovery; see docs/user/runbooks/lost-quorum.md"
     )]
     SupersededController,
+    /// The controller's metadata lacks changes that this broker saw before it stopped.
+    #[error(
+        "the controller's metadata is older than what this broker has seen, so the coordinators \
+         run on old copies of their disks; stop them, and either put their current disks back or \
+         run 'corelog cluster recover'; see docs/user/runbooks/backup-and-restore.md"
+    )]
+    RolledBack,
     /// The broker is shutting down.
     #[error("the broker is stopping")]
     Stopping,
@@ -78,6 +85,7 @@ fn to_api_error(error: &ChangeError) -> CommandError {
         | ChangeError::NoController(_)
         | ChangeError::QuorumRecovered
         | ChangeError::SupersededController
+        | ChangeError::RolledBack
         | ChangeError::Stopping => ErrorCode::NotController,
         ChangeError::Inconsistent(_) | ChangeError::Directory(_) | ChangeError::Formats(_) => {
             ErrorCode::KafkaStorageError

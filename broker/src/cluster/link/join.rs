@@ -6,7 +6,7 @@ use metadata::Image;
 use metadata::control::{Command, Lost, Registration, Reply};
 use metadata::directories::DirectoryCommand;
 use metadata::record::{BrokerRecord, DiskState};
-use metadata::recovery::generation;
+use metadata::recovery::{generation, is_rolled_back};
 use protocol::{ErrorCode, Offset, formats};
 use storage::DataDir;
 
@@ -15,6 +15,7 @@ use super::{ControllerLink, RETRY_BACKOFF};
 use crate::cluster::inventory;
 use crate::config::REPLACEMENT_FILE;
 use crate::controller_client::decide::{self, ChangeError};
+use crate::coordinators::transactions::marker_file;
 use crate::shard::{Shard, disk};
 
 const LOGS_PER_COMMAND: usize = 5_000;
@@ -48,6 +49,7 @@ impl ControllerLink {
         tail: &mut MetadataTail,
     ) -> Result<Option<Vec<inventory::ShardInventory>>, ChangeError> {
         self.catch_up(shard, tail, None).await?;
+        self.reject_rolled_back_metadata(shard, tail).await?;
         self.reject_undeclared_replacements(shard, tail.image()).await;
         self.require_directory_support(shard, tail).await?;
         self.persisted.update(shard, tail.image(), None).await?;
@@ -120,6 +122,24 @@ impl ControllerLink {
             );
         }
         Ok(Some(logs_on_disk))
+    }
+
+    /// Fails if the coordinators run on old copies of their disks. Their metadata would elect stale
+    /// replicas, reuse producer ids, and report uploaded records as deleted.
+    async fn reject_rolled_back_metadata(
+        &self,
+        shard: &Rc<Shard>,
+        tail: &mut MetadataTail,
+    ) -> Result<(), ChangeError> {
+        // The task that maintains the file reports a read error.
+        let kept = marker_file::read(shard).await.unwrap_or_default();
+        let (own, registration) = (self.record.broker, self.persisted.registration());
+        let is_behind = |image: &Image| is_rolled_back(image, own, registration, kept.as_ref());
+        if is_behind(tail.image()) {
+            // A replaced controller may have sent the metadata. A command needs the current one.
+            self.execute(shard, tail, &Command::Reassign(Vec::new())).await?;
+        }
+        if is_behind(tail.image()) { Err(ChangeError::RolledBack) } else { Ok(()) }
     }
 
     /// Keeps an empty mount point, or a disk that was replaced earlier, from passing for a new

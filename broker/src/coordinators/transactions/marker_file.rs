@@ -4,7 +4,8 @@
 //! coordinator has forgotten the transaction by then. Brokers therefore send their copies to the
 //! new quorum. The same goes for the names of renamed topics, by which markers find their logs,
 //! for the offsets at which they were renamed, for the lists of brokers and of directories, and for
-//! the resyncs of mirrors (decisions 0041 to 0043).
+//! the resyncs of mirrors (decisions 0041 to 0043). The file also has the claim on the object
+//! store, by which a broker detects coordinators that started from old disks.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -19,7 +20,7 @@ use metadata::directories::{DirectoryCommand, DirectoryRecord};
 use metadata::links::{LinkCommand, LinkRecord, MirrorEvent};
 use metadata::record::{BoundaryKind, DiskState, LogBoundary, Record};
 use metadata::recovery::{
-    generation, known_directories, known_peers, known_resyncs, lacks_name, used_names,
+    generation, known_claim, known_directories, known_peers, known_resyncs, lacks_name, used_names,
 };
 use protocol::mutation::{self, Bug};
 use protocol::{LeaderEpoch, Offset, formats};
@@ -81,6 +82,7 @@ impl MarkerFile {
             .chain(known_peers(&image, shard.node.broker_id))
             .chain(known_directories(&image, shard.node.broker_id))
             .chain(known_resyncs(&image, shard.node.broker_id))
+            .chain(known_claim(&image))
             .collect();
         let version = image.version();
         let is_unchanged = self.saved.borrow().as_ref().is_some_and(|(before, saved)| {
@@ -156,9 +158,11 @@ async fn read_copy(shard: &Shard, path: PathBuf) -> io::Result<Option<Backup>> {
     Ok(file)
 }
 
-/// Reads the newest copy. If the quorum was recovered since it was written, has the controller
-/// store its markers again.
-async fn load(shard: &Rc<Shard>) -> Result<(Offset, Vec<Record>), ChangeError> {
+/// Reads the newest copy.
+///
+/// # Errors
+/// Fails if a copy cannot be read.
+pub(crate) async fn read(shard: &Rc<Shard>) -> Result<Option<Backup>, ChangeError> {
     let mut copies = Vec::new();
     for path in paths(shard).await {
         copies.extend(
@@ -167,8 +171,13 @@ async fn load(shard: &Rc<Shard>) -> Result<(Offset, Vec<Record>), ChangeError> {
                 .map_err(|error| ChangeError::Directory(error.to_string()))?,
         );
     }
-    let Some(Backup { version, records, .. }) = copies.into_iter().max_by_key(|it| it.version)
-    else {
+    Ok(copies.into_iter().max_by_key(|it| it.version))
+}
+
+/// Reads the newest copy. If the quorum was recovered since it was written, has the controller
+/// store its markers again.
+async fn load(shard: &Rc<Shard>) -> Result<(Offset, Vec<Record>), ChangeError> {
+    let Some(Backup { version, records, .. }) = read(shard).await? else {
         return Ok((Offset::ZERO, Vec::new()));
     };
     let current = shard.view.image().version();
@@ -179,10 +188,13 @@ async fn load(shard: &Rc<Shard>) -> Result<(Offset, Vec<Record>), ChangeError> {
             "sent brokers, transaction markers and topic names to the new quorum"
         );
         // A partition may have a leader already.
-        if !records
-            .iter()
-            .all(|it| matches!(it, Record::BrokerRegistered(_) | Record::Directory(_)))
-        {
+        let is_for_controller = |it: &Record| {
+            matches!(
+                it,
+                Record::BrokerRegistered(_) | Record::Directory(_) | Record::StoreClaimed(_)
+            )
+        };
+        if !records.iter().all(is_for_controller) {
             shard.world.sleep(METADATA_LAG_MAX).await;
         }
     }
