@@ -44,9 +44,9 @@ pub(crate) enum ChangeError {
     SupersededController,
     /// The controller's metadata lacks changes that this broker saw before it stopped.
     #[error(
-        "the controller's metadata is older than what this broker has seen, so the coordinators \
-         run on old copies of their disks; stop them, and either put their current disks back or \
-         run 'corelog cluster recover'; see docs/user/runbooks/backup-and-restore.md"
+        "the controller's metadata lacks changes that this broker has seen, as happens when the \
+         coordinators start on old copies of their disks; stop them and run \
+         'corelog cluster recover'; see docs/user/runbooks/backup-and-restore.md"
     )]
     RolledBack,
     /// The broker is shutting down.

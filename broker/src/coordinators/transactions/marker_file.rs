@@ -85,21 +85,35 @@ impl MarkerFile {
             .chain(known_claim(&image))
             .collect();
         let version = image.version();
-        let is_unchanged = self.saved.borrow().as_ref().is_some_and(|(before, saved)| {
-            *saved == records
-                && (saved.is_empty() || generation(before.get()) == generation(version.get()))
-        });
-        if !is_unchanged || must_write {
+        let is_saved = |part: fn(&[Record]) -> &[Record]| {
+            let is_same = |(before, saved): &(Offset, Vec<Record>)| {
+                part(saved) == part(&records)
+                    && (part(saved).is_empty()
+                        || generation(before.get()) == generation(version.get()))
+            };
+            !must_write && self.saved.borrow().as_ref().is_some_and(is_same)
+        };
+        if !is_saved(|all| all) {
             let file = Backup {
                 cluster_id: shard.node.cluster_id.clone(),
                 created_ms: shard.world.wall_ms(),
                 version,
                 records: records.clone(),
             };
-            write_copies(shard, &self.writing, &file.encode()).await?;
+            if let Err(error) = write_copies(shard, &self.writing, &file.encode()).await {
+                // No caller depends on the claim, and the next update tries again.
+                return if is_saved(without_claim) { Ok(()) } else { Err(error) };
+            }
         }
         self.saved.replace(Some((version, records)));
         Ok(())
+    }
+}
+
+fn without_claim(records: &[Record]) -> &[Record] {
+    match records {
+        [others @ .., Record::StoreClaimed(_)] => others,
+        all => all,
     }
 }
 
