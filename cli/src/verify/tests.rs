@@ -175,7 +175,7 @@ fn bytes_beyond_logical_length_are_ignored() {
 fn truncated_file_is_reported_unless_it_lacks_only_padding() {
     let fixture = Fixture::new();
     let path = fixture.dir.path().join(Fixture::segment(0));
-    let file = std::fs::File::options().write(true).open(path).unwrap();
+    let file = File::options().write(true).open(path).unwrap();
     file.set_len(fixture.sealed_length as u64).unwrap();
     assert_eq!(findings(&fixture), []);
     file.set_len(fixture.sealed_length as u64 - 1).unwrap();
