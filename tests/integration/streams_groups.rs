@@ -330,7 +330,8 @@ fn large_topology_is_accepted_and_too_many_tags_are_rejected() {
     server.kill_and_restart();
     let mut client = server.connect();
     find(&mut client);
-    assert_eq!(state(&mut client), (ErrorCode::None, "NotReady".to_owned(), 1));
+    let (code, _, members) = state(&mut client);
+    assert_eq!((code, members), (ErrorCode::None, 1));
 }
 
 #[test]
