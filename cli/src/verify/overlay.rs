@@ -89,7 +89,8 @@ impl<'a> SegmentBytes<'a> {
             if from_file > 0 {
                 let Some(file) = self.file else { return Ok(None) };
                 let size = file.metadata()?.len();
-                // A file may lack the padding of its last block (recovery rule R13).
+                // Zeros pad the last batch to the end of a block. A file that was truncated within
+                // them has lost no records, so read the rest of its last block as zeros.
                 let available = size.next_multiple_of(BLOCK as u64).saturating_sub(position);
                 let available = available.min(ahead) as usize;
                 if available < from_file.min(count) {

@@ -81,19 +81,20 @@ pub(super) async fn wait_for_files(store: &StoreInner) {
     let _either = store.world.timeout(FLUSH_WAIT_TIMEOUT, progress).await;
 }
 
-/// What a segment's file must hold, according to the log state at one moment.
+/// The size and the offsets that a segment's file should have. They are captured before the file is
+/// checked, because appends and truncations can run meanwhile.
 struct ExpectedFile {
     name: SegmentName,
-    /// In bytes.
+    /// The minimum size of the file, in bytes.
     length: u32,
     offsets: Range<i64>,
-    /// The value of [`Log::truncations`] at that moment.
+    /// The value of [`Log::truncations`] when this was captured.
     truncations: u32,
 }
 
 impl ExpectedFile {
     fn of(segment: &SegmentState, truncations: u32) -> Self {
-        // Later batches are not in the file yet, and the journal still has them.
+        // Batches after the flushed position are only in the journal (the write-ahead log).
         let later = segment.pending.iter().find(|entry| entry.position >= segment.flushed);
         let end = later.map_or(segment.end, |entry| segment.base + i64::from(entry.relative));
         // Only zeros follow the last flushed batch, up to the end of its block. A file that was

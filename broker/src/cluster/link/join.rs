@@ -136,7 +136,8 @@ impl ControllerLink {
         let (own, registration) = (self.record.broker, self.persisted.registration());
         let is_behind = |image: &Image| is_rolled_back(image, own, registration, kept.as_ref());
         if is_behind(tail.image()) {
-            // A replaced controller may have sent the metadata. A command needs the current one.
+            // The metadata may be stale because it came from a former controller. Only the active
+            // controller completes a command, so send an empty one and fetch up to its result.
             self.execute(shard, tail, &Command::Reassign(Vec::new())).await?;
         }
         if is_behind(tail.image()) { Err(ChangeError::RolledBack) } else { Ok(()) }

@@ -101,7 +101,8 @@ impl MarkerFile {
                 records: records.clone(),
             };
             if let Err(error) = write_copies(shard, &self.writing, &file.encode()).await {
-                // No caller depends on the claim, and the next update tries again.
+                // Callers wait for the transaction markers. If only the cluster's claim on the
+                // object store has changed, the markers are on disk already.
                 return if is_saved(without_claim) { Ok(()) } else { Err(error) };
             }
         }
@@ -172,7 +173,7 @@ async fn read_copy(shard: &Shard, path: PathBuf) -> io::Result<Option<Backup>> {
     Ok(file)
 }
 
-/// Reads the newest copy.
+/// Reads the file from each log directory, and returns the copy with the highest metadata version.
 ///
 /// # Errors
 /// Fails if a copy cannot be read.
