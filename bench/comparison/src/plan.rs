@@ -342,7 +342,8 @@ fn durable() -> Vec<Workload> {
 fn many() -> Vec<Workload> {
     const SOME_SECONDS: (Size, Size) =
         (Size { pairs: 3, amount: 0.6 * GB }, Size { pairs: 3, amount: 2.4 * GB });
-    let keyed = || vec![kafka(CPU_PER_REQUEST, 0.25), kafka(("ack_p99_us", "p99 ack us"), 0.5)];
+    // No latency figure: 50 producers share one CPU, so their latency is mostly the wait for it.
+    let keyed = || vec![kafka(CPU_PER_REQUEST, 0.25)];
     let partitions = |name, text, partitions, figures, full_only| Workload {
         load: Load::Partitions {
             partitions,
