@@ -342,7 +342,8 @@ fn durable() -> Vec<Workload> {
 fn many() -> Vec<Workload> {
     const SOME_SECONDS: (Size, Size) =
         (Size { pairs: 3, amount: 0.6 * GB }, Size { pairs: 3, amount: 2.4 * GB });
-    // No latency figure: 50 producers share one CPU, so their latency is mostly the wait for it.
+    // These workloads report no latency. Their 50 producers share one CPU, so it would mostly
+    // measure how long the client waits to be scheduled.
     let keyed = || vec![kafka(CPU_PER_REQUEST, 0.25)];
     let partitions = |name, text, partitions, figures, full_only| Workload {
         load: Load::Partitions {

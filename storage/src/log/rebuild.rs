@@ -88,7 +88,7 @@ struct ExpectedFile {
     /// The minimum size of the file, in bytes.
     length: u32,
     offsets: Range<i64>,
-    /// The value of [`Log::truncations`] when this was captured.
+    /// How often the log had been truncated. If that changes, the other fields are out of date.
     truncations: u32,
 }
 
