@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use protocol::batch::records::Records;
-use protocol::batch::{BatchError, CheckedBatch, RawBatch};
+use protocol::batch::{BatchError, BatchHeader, CheckedBatch, RawBatch};
 use protocol::{ErrorCode, LeaderEpoch, Offset, TopicId};
 use runtime::sync::Notify;
 use runtime::{ListenOptions, TaskClass, World};
@@ -195,6 +195,14 @@ fn unpacked(checked: &CheckedBatch<'_>, map: impl Fn(String) -> String) -> Vec<S
 impl FakePartition {
     pub(crate) fn end(&self) -> i64 {
         self.batches.borrow().last().map_or(self.log_start.get(), |last| last.next)
+    }
+
+    /// The base offset of the first batch that has a record at or after `timestamp_ms`.
+    fn first_batch_since(&self, timestamp_ms: i64) -> Option<i64> {
+        let is_late = |it: &&StoredBatch| {
+            BatchHeader::peek(&it.bytes).is_some_and(|it| it.max_timestamp() >= timestamp_ms)
+        };
+        self.batches.borrow().iter().find(is_late).map(|it| it.base)
     }
 
     /// Appends a batch with Kafka's sequence and epoch checks, and returns its base offset.

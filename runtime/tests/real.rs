@@ -9,6 +9,7 @@ mod backends;
 use std::cell::{Cell, RefCell};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Command;
 use std::rc::Rc;
@@ -31,6 +32,7 @@ on_every_backend! {
     an_idle_shard_sleeps
     closed_connections_leak_no_memory_or_descriptors
     write_to_full_disk_fails_until_space_is_freed
+    allocate_reserves_only_the_new_part_of_a_file
     short_write_is_reported_as_storage_full
     cancelled_accepts_leak_no_sockets
     second_claim_of_shared_port_fails
@@ -402,6 +404,25 @@ fn write_to_full_disk_fails_until_space_is_freed(io: IoBackend) {
         other.allocate(32 << 20).await.unwrap();
         file.close().await.unwrap();
         other.close().await.unwrap();
+    })
+    .unwrap();
+}
+
+/// XFS needs free space for the whole range of an allocation, even for blocks that the file has.
+/// A sparse file shows on any file system which range was requested.
+fn allocate_reserves_only_the_new_part_of_a_file(io: IoBackend) {
+    let _serial = serialize();
+    let directory = directory();
+    let path = directory.path().join("f");
+    std::fs::File::create(&path).unwrap().set_len(8 << 20).unwrap();
+    block_on(io, |world| async move {
+        let file = world.disk().open(&path, WRITE).await.unwrap();
+        for length in [9 << 20, 4 << 20] {
+            file.allocate(length).await.unwrap();
+            let metadata = std::fs::metadata(&path).unwrap();
+            assert_eq!((metadata.len(), (metadata.blocks() * 512) >> 20), (9 << 20, 1));
+        }
+        file.close().await.unwrap();
     })
     .unwrap();
 }

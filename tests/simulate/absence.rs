@@ -1,5 +1,7 @@
 //! Tests for a broker that misses metadata updates for a while and then receives them all at once.
 
+mod metadata_changes;
+
 use std::time::Duration;
 
 use client::{
@@ -154,8 +156,11 @@ impl Fixture {
 
     /// Fetches metadata from the controller, starting at `version`.
     async fn follow(&self, version: i64) -> FollowResponse {
-        let request =
-            FollowRequest { broker: -1, version, wait_ms: 0, bytes_max: 1 << 20, part: None };
+        self.follow_part(version, None).await
+    }
+
+    async fn follow_part(&self, version: i64, part: Option<(i64, u32)>) -> FollowResponse {
+        let request = FollowRequest { broker: -1, version, wait_ms: 0, bytes_max: 1 << 20, part };
         loop {
             for coordinator in coordinators() {
                 let Some(peer) = self.peer(coordinator, QUORUM).await else { continue };

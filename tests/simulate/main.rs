@@ -24,6 +24,8 @@ mod fault_injector;
 mod fetch_script;
 mod health;
 #[cfg(test)]
+mod internal_topics;
+#[cfg(test)]
 mod latency;
 mod linking;
 #[cfg(test)]

@@ -360,6 +360,26 @@ mod tests {
     }
 
     #[test]
+    fn a_resumed_upsert_table_reports_the_records_that_were_deleted_while_it_was_stopped() {
+        play(async |rig| {
+            rig.check().await;
+            let entry = async || tables::by_name(rig.log.read().await.unwrap()).remove(UPSERTS);
+            let (id, stopped) = entry().await.unwrap();
+            let phase = Phase::Stopped([(0, client::LogPosition::at(stopped.offsets[0]))].into());
+            let stop =
+                |it: Option<&TableEntry>| Some(TableEntry { phase: phase.clone(), ..it?.clone() });
+            rig.log.update(id, stop).await.unwrap();
+            or(rig.site.world.sleep(5 * SECOND), rig.write_forever()).await;
+            rig.site.world.sleep(20 * SECOND).await;
+            rig.site.admin.delete_records(UPSERTS, 0, None).await.unwrap();
+            tables::resume(&rig.site.cluster, UPSERTS).await.unwrap();
+            rig.site.world.sleep(20 * SECOND).await;
+            let (_, resumed) = entry().await.unwrap();
+            assert_eq!((resumed.phase, resumed.totals.gaps), (Phase::Active, 1));
+        });
+    }
+
+    #[test]
     fn a_commit_in_progress_fails_once_the_entry_has_changed() {
         play(async |rig| {
             let steps = async {

@@ -97,6 +97,28 @@ fn seek_to_end_reads_only_new_records() {
 }
 
 #[test]
+fn seek_to_a_timestamp_skips_no_record_that_arrives_during_the_lookup() {
+    with_fake_broker(20, async |fake, cluster| {
+        let (world, second) = (cluster.world(), Duration::from_secs(1));
+        let other = Cluster::connect(world, fake.config()).await.unwrap();
+        // The first lookup finds no record. The second one asks for the end of the partition.
+        let mut faults = [Fault::None, Fault::Delay(second)].into_iter();
+        fake.plan(move |api| match api {
+            Api::ListOffsets => faults.next().unwrap_or(Fault::None),
+            _ => Fault::None,
+        });
+        let consumer = Consumer::new(&cluster, ConsumerConfig::default());
+        consumer.assign_topic("t", Seek::Timestamp(world.wall_ms() + 1)).await.unwrap();
+        let write = async {
+            world.sleep(second / 2).await;
+            produce(&other, 20..30).await;
+        };
+        let (read, ()) = futures_lite::future::zip(read(&consumer, 20), write).await;
+        assert_eq!(read, [expected(20..30), expected(20..30)]);
+    });
+}
+
+#[test]
 fn small_fetch_limits_and_truncated_batches_lose_no_records() {
     with_fake_broker(100, async |fake, cluster| {
         let config = ConsumerConfig {

@@ -388,7 +388,7 @@ fn list_offsets<'a>(
             (None, -1) if request.isolation_level == 1 => Ok(partition.stable()),
             (None, -1) => Ok(partition.end()),
             (None, -2) => Ok(partition.log_start.get()),
-            (None, _) => Ok(-1),
+            (None, _) => Ok(partition.first_batch_since(timestamp).unwrap_or(-1)),
         }
     };
     let topics = request.topics.iter().map(|requested| ListOffsetsTopicResponse {

@@ -4,11 +4,12 @@ use client::{
     ConfigChange, Consumer, ConsumerConfig, Isolation, NewTopic, OffsetQuery, OutOfRange,
     PartitionView, Producer, ProducerConfig, Record, Seek, ShareConfig, ShareConsumer,
 };
-use runtime::sim::Sim;
+use metadata::remote::objects::Namespace;
+use runtime::sim::{DiskFaults, Sim};
 
 use super::*;
 use crate::load::connect;
-use crate::machines::{ClusterNode, Machines, all_nodes};
+use crate::machines::{ClusterNode, Machines, all_nodes, brokers};
 
 const TOPIC: &str = "tiered";
 const VALUE_BYTES: usize = 1_000;
@@ -377,6 +378,53 @@ fn disabling_or_deleting_a_topic_empties_the_store() {
         it.settle().await;
         assert!(it.segment_keys().iter().all(|key| !old.contains(key)));
         it.assert_complete(0).await;
+    });
+}
+
+#[test]
+fn a_sweep_spares_new_snapshots_of_a_topic_that_has_become_compacted_again() {
+    // With a stalled store, each of these pauses ends in another step of the sweep.
+    for pause in (0..5).map(|it| Duration::from_secs(4 + 8 * it)) {
+        run(3, async |it| {
+            let set_policy = async |policy: &str| {
+                let change = ConfigChange::Set("cleanup.policy".into(), policy.into());
+                it.admin.alter_configs("keyed", &[change]).await.unwrap();
+            };
+            crate::load::create_topic(&it.cluster, "keyed", 1, &[("cleanup.policy", "compact")])
+                .await;
+            let id = it.admin.describe_topic("keyed").await.unwrap().id();
+            it.world.sleep(2 * SETTLED).await;
+            it.objects.set_faults(ObjectFaults { stall: 100, ..ObjectFaults::default() });
+            set_policy("delete").await;
+            it.world.sleep(pause).await;
+            set_policy("compact").await;
+            let key = format!("{}/new", Namespace::Snapshots.directories_of(id)[0]);
+            it.objects.with_objects(|all| all.insert(key.clone(), "new".into()));
+            it.objects.set_faults(ObjectFaults::default());
+            it.world.sleep(4 * SETTLED).await;
+            assert!(it.objects.with_objects(|all| all.contains_key(&key)), "{pause:?}");
+        });
+    }
+}
+
+#[test]
+fn a_transaction_ends_although_the_store_claim_cannot_be_saved() {
+    run(3, async |it| {
+        let config = ProducerConfig { transactional_id: Some("t".into()), ..Default::default() };
+        let producer = Producer::new(&it.cluster, config).unwrap();
+        producer.begin().await.unwrap();
+        it.send(&producer).await;
+        // The marker for a deleted topic waits for the file that also holds the claim.
+        it.admin.delete_topic(TOPIC).await.unwrap();
+        it.world.sleep(SETTLED).await;
+        for disk in brokers().map(|broker| it.machines.sim.disk(broker.machine())) {
+            let only = "deferred-markers".to_owned();
+            disk.set_faults(DiskFaults { only, write_error: 1.0, ..disk.faults() });
+        }
+        it.world.sleep(SETTLED).await;
+        producer.commit().await.unwrap();
+        it.world.sleep(SETTLED).await;
+        assert_eq!(it.admin.describe_transaction("t").await.unwrap().state, "CompleteCommit");
     });
 }
 

@@ -238,6 +238,29 @@ fn group_offsets_take_effect_only_on_commit() {
 }
 
 #[test]
+fn failed_transaction_cannot_commit_after_a_cancelled_abort() {
+    with_fake_brokers(async |fake, cluster| {
+        let (producer, world, second) =
+            (producer(&cluster), cluster.world(), Duration::from_secs(1));
+        fake.plan(move |api| match api {
+            Api::Produce => Fault::Delay(second),
+            Api::TxnOffsetCommit => Fault::Reject(ErrorCode::IllegalGeneration),
+            _ => Fault::None,
+        });
+        producer.begin().await.unwrap();
+        drop(producer.send(Record::to("t").partition(0).value("a")).await.unwrap());
+        world.sleep(second / 4).await;
+        let offsets = [GroupOffset { topic: "in".to_owned(), partition: 0, offset: 1 }];
+        producer.send_offsets(&GroupMetadata::without_member("g"), &offsets).await.unwrap_err();
+        // The abort waits for the record that is in flight.
+        assert!(world.timeout(second / 4, producer.abort()).await.is_err());
+        assert!(matches!(producer.commit().await, Err(TransactionError::Failed(_))));
+        producer.abort().await.unwrap();
+        assert!(committed(&cluster).await.is_empty());
+    });
+}
+
+#[test]
 fn calls_in_wrong_state_fail_and_empty_transaction_skips_end_txn() {
     with_fake_brokers(async |fake, cluster| {
         let producer = producer(&cluster);
