@@ -165,6 +165,8 @@ pub(crate) struct Network {
     pub(crate) listeners: RefCell<Vec<Rc<Listener>>>,
     /// Memory budget for large requests while they are being received, in bytes.
     pub(crate) request_memory: Semaphore,
+    /// The same for the requests of brokers that have not authenticated.
+    pub(crate) peer_request_memory: Semaphore,
     /// Client quota budgets, shared by all shards.
     pub(crate) budgets: Arc<QuotaBudgets>,
     /// Connections to other brokers for tunneled Kafka requests.
@@ -269,6 +271,7 @@ impl Shard {
                 listener_states: RefCell::default(),
                 listeners: RefCell::default(),
                 request_memory: Semaphore::new(parts.config.limits.request_memory_bytes),
+                peer_request_memory: Semaphore::new(parts.config.limits.request_memory_bytes),
                 budgets: parts.budgets,
                 peers: Peers::default(),
                 encoder: RefCell::default(),

@@ -327,8 +327,16 @@ impl Connection {
     async fn reserve(&self, receive_buffer: &mut ReceiveBuffer, frame_bytes: usize) {
         // Producers hold request memory until the followers report their records as stored, so
         // those reports must not wait for that memory.
-        let is_counted = !self.is_broker() || frame_bytes > UNCOUNTED_BROKER_REQUEST_BYTES;
-        let memory = (&self.shard.world, is_counted.then_some(&self.shard.network.request_memory));
+        let (network, is_small) =
+            (&self.shard.network, frame_bytes <= UNCOUNTED_BROKER_REQUEST_BYTES);
+        let memory = if is_small && self.is_broker() {
+            None
+        } else if is_small && self.is_named_as_broker() {
+            Some(&network.peer_request_memory)
+        } else {
+            Some(&network.request_memory)
+        };
+        let memory = (&self.shard.world, memory);
         let records_at: fn(&[u8]) -> Option<usize> = match self.is_native {
             false => kafka::records_at,
             true => protocol::native::payload_at,
@@ -489,6 +497,12 @@ impl Connection {
     /// Whether the peer has authenticated as a broker.
     pub(crate) fn is_broker(&self) -> bool {
         self.broker_key.get().is_some()
+    }
+
+    /// Without authorization, brokers do not authenticate, and only their client id identifies them.
+    fn is_named_as_broker(&self) -> bool {
+        self.shard.config.authorization.is_none()
+            && self.native_client_id.get().is_some_and(|it| crate::shard::peers::is_broker_name(it))
     }
 
     pub(crate) fn stats(&self) -> &Rc<stats::ConnectionStats> {

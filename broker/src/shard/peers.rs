@@ -82,6 +82,11 @@ pub(crate) async fn connect(shard: &Shard, broker: BrokerId) -> Result<Peer, Str
     Ok(peer)
 }
 
+/// Whether `client_id` has the form that [`connect`] uses.
+pub(crate) fn is_broker_name(client_id: &str) -> bool {
+    client_id.starts_with("broker-") && client_id.contains("-shard-")
+}
+
 /// Authenticates this broker to the peer with the cluster key.
 async fn prove_membership(peer: &Peer, key: MemberKey, broker: BrokerId) -> Result<(), String> {
     let send = async |version, payload: Vec<u8>| {
