@@ -198,11 +198,13 @@ impl Draft<'_> {
             );
         }
         let checked = self
-            .check_config_map(configs)
+            .check_config_map(configs.clone())
             .and_then(|it| self.check_tiering(&source.name, &before, &it).map(|()| it));
         // An existing mirror gets its new partitions whatever the configs are.
         let (mut configs, result) = match checked {
-            Err(error) if known.is_some() => (before.clone(), Err(error)),
+            Err(error) if known.is_some() => {
+                (self.with_longer_retention(&before, &configs, &mirror), Err(error))
+            }
             checked => (checked?, Ok(())),
         };
         if let Some(topic) = &local {
@@ -293,6 +295,29 @@ impl Draft<'_> {
             ));
         }
         Ok(longer)
+    }
+
+    /// The configs of a mirror that cannot have the `rejected` ones. After a promotion, its `own`
+    /// retention must not delete records that the source keeps.
+    fn with_longer_retention(
+        &self,
+        own: &ConfigMap,
+        rejected: &ConfigMap,
+        mirror: &Mirror,
+    ) -> ConfigMap {
+        let layers = self.controller.layers(&self.image);
+        let [ours, theirs] = [own, rejected].map(|it| {
+            let config = TopicConfig::resolve(&layers, Some(it));
+            let limits = [config.retention_ms, config.retention_bytes];
+            limits.map(|it| it.filter(|_| config.cleanup.delete).unwrap_or(u64::MAX))
+        });
+        let mut configs = own.clone();
+        for (at, key) in ["retention.ms", "retention.bytes"].into_iter().enumerate() {
+            if theirs[at] > ours[at] && !mirror.is_overridden(key) {
+                configs.insert(key.to_owned(), i64::try_from(theirs[at]).unwrap_or(-1).to_string());
+            }
+        }
+        configs
     }
 
     fn note_delete_retention(&self, topic: &Topic, configs: &ConfigMap, mirror: &mut Mirror) {
