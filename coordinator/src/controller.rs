@@ -228,7 +228,7 @@ impl Controller {
             return Err(ControllerError::NeedsFormats(needed.unwrap_or_default()));
         }
         let snapshot_bytes = node.state.borrow().snapshot_bytes;
-        check_records(&records, snapshot_bytes).map_err(ControllerError::TooLarge)?;
+        check_records(&records, &image, snapshot_bytes).map_err(ControllerError::TooLarge)?;
         let (parts, completed_for) = (entries(&records), self.completed_for.get());
         self.completed_for.set(completed_for.filter(|_| parts.len() <= 1));
         for records in parts {

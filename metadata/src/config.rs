@@ -82,8 +82,8 @@ pub const VALUE_SCHEMA_VALIDATION: &str = "confluent.value.schema.validation";
 /// The topic config that enables the Iceberg table. Stored as `true` or `false`.
 pub const ICEBERG_ENABLE: &str = "iceberg.enable";
 
-/// The maximum length of a config value, in UTF-16 code units as in Kafka.
-pub const VALUE_UNITS_MAX: usize = 32_767;
+/// The maximum length of a config value in bytes, which is that of a string in Kafka's protocol.
+pub const VALUE_BYTES_MAX: usize = 32_767;
 
 /// The definition of one topic, broker or group config.
 #[derive(Debug)]

@@ -55,7 +55,7 @@ pub struct Image {
     renamed: Rc<BTreeMap<(TopicId, String), markers::FormerName>>,
     removals: Rc<removed::Removals>,
     /// The configs of all resources except topics, which store their own.
-    configs: Rc<BTreeMap<Resource, ConfigMap>>,
+    configs: SortedMap<Resource, ConfigMap>,
     brokers: Rc<BTreeMap<BrokerId, Broker>>,
     features: Rc<BTreeMap<String, i16>>,
     acls: Rc<Acls>,
@@ -220,7 +220,7 @@ impl Image {
 
     /// Iterates over the non-topic resources that have config overrides.
     pub fn configured(&self) -> impl Iterator<Item = &Resource> {
-        self.configs.keys()
+        self.configs.iter().map(|(resource, _)| resource)
     }
 
     /// Looks up a registered broker by id.

@@ -57,12 +57,16 @@ const KERBEROS_FAILED: &str =
 const GSSAPI_TOKEN_TAG: u8 = 0x60;
 /// Java clients convert a session's lifetime to 64 bits of nanoseconds.
 const SESSION_LIFETIME_MAX: Duration = Duration::from_secs(10 * 365 * 86_400);
+/// No connection quota limits re-authentications, so the audit log omits more frequent ones.
+const AUDIT_INTERVAL_MIN: Duration = Duration::from_secs(1);
 const THROTTLED: &str = "too many wrong passwords for this user";
 
 /// The SASL authentication state of one connection.
 pub(crate) struct SaslSession {
     /// When the session expires; `None` before the first authentication.
     expires_at: Cell<Option<Nanos>>,
+    /// When an authentication of this connection was last written to the audit log.
+    audited_at: Cell<Option<Nanos>>,
     step: RefCell<Step>,
     /// Whether the next frame is a raw SASL token rather than a request.
     is_raw: Cell<bool>,
@@ -122,6 +126,7 @@ impl SaslSession {
     pub(crate) fn new() -> Self {
         Self {
             expires_at: Cell::new(None),
+            audited_at: Cell::new(None),
             step: RefCell::new(Step::Handshake),
             is_raw: Cell::new(false),
             identity: RefCell::default(),
@@ -441,7 +446,13 @@ async fn exchange(
             let lifetime = lifetime.map(|it| it.min(SESSION_LIFETIME_MAX));
             shard.metrics.add(Count::Authenticated, 1);
             let (mechanism, credential) = (identity.mechanism.name(), identity.credential_name());
-            audit::authenticated(shard, peer, &identity.user, mechanism, credential);
+            if sasl_session.audited_at.get().is_none_or(|it| began.since(it) >= AUDIT_INTERVAL_MIN)
+            {
+                sasl_session.audited_at.set(Some(began));
+                audit::authenticated(shard, peer, &identity.user, mechanism, credential);
+            } else {
+                shard.metrics.add(Count::AuditDropped, 1);
+            }
             let valid_for = lifetime.unwrap_or(Duration::MAX);
             sasl_session.expires_at.set(Some(shard.world.now() + valid_for));
             let principal = Principal::user(&identity.user);

@@ -260,5 +260,14 @@ pub(crate) fn batch_bytes_max(config: &TopicConfig) -> usize {
     config.max_message_bytes as usize + usize::from(config.dlq_enabled) * DEAD_LETTER_HEADER_BYTES
 }
 
+/// Resolves only [`batch_bytes_max`], because a topic's other configs can be long lists.
+pub(crate) fn topic_batch_bytes_max(shard: &Shard, image: &Image, topic: &Topic) -> usize {
+    let mut own = ConfigMap::new();
+    for key in ["max.message.bytes", "errors.deadletterqueue.group.enable"] {
+        own.extend(topic.configs.get(key).map(|value| (key.to_owned(), value.clone())));
+    }
+    batch_bytes_max(&TopicConfig::resolve(&layers(shard, image), Some(&own)))
+}
+
 #[cfg(test)]
 mod tests;

@@ -75,7 +75,7 @@ impl Draft<'_> {
         }
         if before.get(UNCLEAN) != after.get(UNCLEAN) {
             // Partitions without a leader may get one now.
-            for policy in self.policies_where(|it| it.leader.is_none()) {
+            for policy in self.policies_of(&resource, |it| it.leader.is_none()) {
                 self.update_partition(policy, |_| {});
             }
         }
@@ -83,7 +83,7 @@ impl Draft<'_> {
             // If the ISR now meets the minimum, records can commit without the eligible replicas,
             // so re-evaluate those partitions.
             let open = |it: &Partition| !it.eligible.is_empty() || !it.target.is_empty();
-            for policy in self.policies_where(open) {
+            for policy in self.policies_of(&resource, open) {
                 self.update_partition(policy, |_| {});
             }
         }

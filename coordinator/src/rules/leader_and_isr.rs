@@ -8,9 +8,11 @@
 //! live replica is elected if no other can be. A broker whose disk accepts no writes keeps only the
 //! roles that no broker with a writable disk can take.
 
+use std::rc::Rc;
+
 use metadata::config::topic_key;
 use metadata::image::{Topic, in_sync_min};
-use metadata::record::{BrokerState, DiskState, PartitionRecord, Record};
+use metadata::record::{BrokerState, DiskState, PartitionRecord, Record, Resource};
 use protocol::{BrokerId, TopicPartition};
 
 use super::Draft;
@@ -68,8 +70,28 @@ impl Draft<'_> {
         &self,
         predicate: impl Fn(&super::Partition) -> bool,
     ) -> Vec<PartitionPolicy> {
+        self.policies_in(self.image.topics(), predicate)
+    }
+
+    /// Like [`Self::policies_where`], for the partitions to which the configs of `resource` apply.
+    pub(super) fn policies_of(
+        &self,
+        resource: &Resource,
+        predicate: impl Fn(&super::Partition) -> bool,
+    ) -> Vec<PartitionPolicy> {
+        match resource {
+            Resource::Topic(id) => self.policies_in(self.image.topic(*id).into_iter(), predicate),
+            _ => self.policies_where(predicate),
+        }
+    }
+
+    fn policies_in<'a>(
+        &self,
+        topics: impl Iterator<Item = &'a Rc<Topic>>,
+        predicate: impl Fn(&super::Partition) -> bool,
+    ) -> Vec<PartitionPolicy> {
         let mut policies = Vec::new();
-        for topic in self.image.topics() {
+        for topic in topics {
             let picked = topic.indexed().filter(|(_, partition)| predicate(partition));
             let mut picked = picked.map(|(index, _)| TopicPartition { topic: topic.id, index });
             if let Some(first) = picked.next() {

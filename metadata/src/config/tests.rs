@@ -92,7 +92,8 @@ fn invalid_values_get_kafka_error_messages() {
          leader.replication.throttled.replicas must be the literal '*' or a list of replicas in the \
          following format: [partitionId]:[brokerId],[partitionId]:[brokerId],..."
     );
-    assert!(message("retention.ms", &"1".repeat(32_768)).contains("32767 bytes"));
+    let too_long = ["1".repeat(32_768), "é".repeat(16_384)];
+    assert!(too_long.iter().all(|it| message("retention.ms", it).contains("32767 bytes")));
 }
 
 #[test]

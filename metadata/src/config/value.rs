@@ -1,12 +1,11 @@
 //! Validates config values with Kafka's rules and error messages.
 
-use std::collections::BTreeMap;
-
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::number::{double_text, parse_double};
 use super::{
-    Check, ConfigKey, Effect, Kind, Layers, VALUE_UNITS_MAX, broker_key, group_key, topic_key,
+    Check, ConfigKey, Effect, Kind, Layers, VALUE_BYTES_MAX, broker_key, group_key, topic_key,
 };
 
 /// Why a config value is invalid. Reported to clients as INVALID_CONFIG.
@@ -50,9 +49,9 @@ pub enum InvalidValue {
     /// A list has a duplicate item.
     #[error("Configuration '{0}' values must not be duplicated.")]
     RepeatedItem(&'static str),
-    /// The value is longer than [`VALUE_UNITS_MAX`].
+    /// The value is longer than [`VALUE_BYTES_MAX`].
     #[error(
-        "The configuration value cannot be added because it exceeds the maximum value size of {VALUE_UNITS_MAX} bytes."
+        "The configuration value cannot be added because it exceeds the maximum value size of {VALUE_BYTES_MAX} bytes."
     )]
     TooLong,
     /// `min.compaction.lag.ms` exceeds `max.compaction.lag.ms`.
@@ -234,13 +233,9 @@ pub fn canonical(key: Option<&ConfigKey>, value: &str) -> String {
     let number = match key.kind {
         Kind::Boolean => Some(trimmed.to_ascii_lowercase()),
         Kind::List => {
-            let mut items: Vec<&str> = Vec::new();
-            for item in list_items(trimmed) {
-                if key.check == Check::ThrottledReplicas || !items.contains(&item) {
-                    items.push(item);
-                }
-            }
-            Some(items.join(","))
+            let mut seen = BTreeSet::new();
+            let is_kept = |item: &_| key.check == Check::ThrottledReplicas || seen.insert(*item);
+            Some(Vec::from_iter(list_items(trimmed).filter(is_kept)).join(","))
         }
         Kind::Int | Kind::Short | Kind::Long => {
             trimmed.parse().ok().map(|number: i64| number.to_string())
@@ -267,7 +262,7 @@ fn check_value(key: &'static ConfigKey, value: &str) -> Result<(), InvalidValue>
 
 /// Validates a value's type, length and range.
 fn check_shape(key: &'static ConfigKey, value: &str) -> Result<(), InvalidValue> {
-    if value.encode_utf16().count() > VALUE_UNITS_MAX {
+    if value.len() > VALUE_BYTES_MAX {
         return Err(InvalidValue::TooLong);
     }
     let invalid = |reason: String| {

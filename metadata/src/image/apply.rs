@@ -322,11 +322,10 @@ impl Image {
             change(&mut Rc::make_mut(topic).configs);
             return Ok(());
         }
-        let configs = Rc::make_mut(&mut self.configs);
-        let of_resource = configs.entry(resource.clone()).or_default();
-        change(of_resource);
-        if of_resource.is_empty() {
-            configs.remove(resource);
+        let mut configs = self.configs.remove(resource).unwrap_or_default();
+        change(&mut configs);
+        if !configs.is_empty() {
+            self.configs.insert(resource.clone(), configs);
         }
         Ok(())
     }

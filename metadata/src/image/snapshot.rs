@@ -85,7 +85,7 @@ impl Image {
         Rc::ptr_eq(&self.acls, &other.acls)
             && Rc::ptr_eq(&self.quotas, &other.quotas)
             && Rc::ptr_eq(&self.scram, &other.scram)
-            && Rc::ptr_eq(&self.configs, &other.configs)
+            && self.configs.is_shared_with(&other.configs)
     }
 
     /// Rebuilds an image at `version` from the records of [`snapshot`](Self::snapshot).

@@ -32,6 +32,11 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
         self.len
     }
 
+    /// Whether neither map has been modified since one was cloned from the other.
+    pub(crate) fn is_shared_with(&self, other: &Self) -> bool {
+        Rc::ptr_eq(&self.chunks, &other.chunks)
+    }
+
     pub(crate) fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
     where
         K: Borrow<Q>,

@@ -6,7 +6,7 @@
 //! the count; the broker's own log still has them.
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -29,6 +29,9 @@ const QUEUE_BYTES_MAX: usize = 4 << 20;
 /// Above this queue size only change events are accepted, because any client can trigger the other
 /// kinds.
 const COMMON_BYTES_MAX: usize = 3 << 20;
+/// How much one principal may queue above [`COMMON_BYTES_MAX`], so that it cannot keep the changes
+/// of others out of the topic.
+const PRINCIPAL_BYTES_MAX: usize = 256 << 10;
 /// A batch is closed once it reaches this size.
 const BATCH_BYTES: usize = 256 << 10;
 /// Backoff before retrying a batch.
@@ -41,15 +44,19 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct Queue {
     events: RefCell<VecDeque<String>>,
     bytes: Cell<usize>,
+    /// The bytes that each principal has queued since the queue reached [`COMMON_BYTES_MAX`].
+    reserve_used: RefCell<BTreeMap<String, usize>>,
     /// Events dropped since the last `lost` event.
     lost: Cell<u64>,
     changed: Notify,
 }
 
 impl Queue {
-    /// Queues an event. Returns false if the queue is full.
-    fn push(&self, event: String, bytes_max: usize) -> bool {
-        if self.bytes.get() >= bytes_max {
+    /// Queues an event, which may use the reserve if it has a `principal`. Returns false if the
+    /// queue is full.
+    fn push(&self, event: String, principal: Option<&str>) -> bool {
+        let is_full = self.bytes.get() >= COMMON_BYTES_MAX;
+        if is_full && !principal.is_some_and(|it| self.use_reserve(it, event.len())) {
             self.lost.set(self.lost.get() + 1);
             return false;
         }
@@ -57,6 +64,15 @@ impl Queue {
         self.events.borrow_mut().push_back(event);
         self.changed.notify_all();
         true
+    }
+
+    fn use_reserve(&self, principal: &str, bytes: usize) -> bool {
+        if self.bytes.get() >= QUEUE_BYTES_MAX {
+            return false;
+        }
+        let mut all = self.reserve_used.borrow_mut();
+        let used = all.entry(principal.to_owned()).or_default();
+        std::mem::replace(used, used.saturating_add(bytes)) < PRINCIPAL_BYTES_MAX
     }
 
     /// Builds a batch from the oldest events and returns it with its event count.
@@ -78,6 +94,9 @@ impl Queue {
     fn written(&self, count: usize) -> u64 {
         let bytes: usize = self.events.borrow_mut().drain(..count).map(|it| it.len()).sum();
         self.bytes.set(self.bytes.get() - bytes);
+        if self.bytes.get() < COMMON_BYTES_MAX {
+            self.reserve_used.take();
+        }
         self.changed.notify_all();
         if self.bytes.get() < QUEUE_BYTES_MAX { self.lost.take() } else { 0 }
     }
@@ -102,12 +121,9 @@ fn push(shard: &Shard, event: &str, mut all: Value) {
     all["broker"] = shard.node.broker_id.get().into();
     // Any user can change delegation tokens, so those events must not fill the reserve.
     let is_about_tokens = all["api"].as_str().is_some_and(|it| it.ends_with("DelegationToken"));
-    let bytes_max = if matches!(event, "changed" | "lost") && !is_about_tokens {
-        QUEUE_BYTES_MAX
-    } else {
-        COMMON_BYTES_MAX
-    };
-    if !shard.audit.queue.push(all.to_string(), bytes_max) {
+    let may_use_reserve = matches!(event, "changed" | "lost") && !is_about_tokens;
+    let principal = may_use_reserve.then(|| all["principal"].as_str().unwrap_or_default());
+    if !shard.audit.queue.push(all.to_string(), principal) {
         shard.metrics.add(Count::AuditLost, 1);
     }
 }
@@ -164,14 +180,27 @@ mod tests {
         let queue = Queue::default();
         let capacity = QUEUE_BYTES_MAX / 1_024;
         let taken = (0..capacity + 7)
-            .filter(|number| queue.push(format!("{number:1024}"), QUEUE_BYTES_MAX));
+            .filter(|number| queue.push(format!("{number:1024}"), Some(&number.to_string())));
         assert!(taken.eq(0..capacity));
         let (batch, count) = queue.batch(0);
         assert!((BATCH_BYTES..BATCH_BYTES + 2_048).contains(&batch.len()));
         assert_eq!(queue.batch(0), (batch, count), "events stay queued until they are written");
         assert_eq!(queue.written(count), 7);
         assert_eq!(queue.events.borrow()[0].trim(), count.to_string());
-        assert!(queue.push("one more".to_owned(), QUEUE_BYTES_MAX));
+        assert!(queue.push("one more".to_owned(), Some("a")));
         assert_eq!(queue.written(1), 0);
+    }
+
+    #[test]
+    fn one_principal_cannot_use_up_the_reserve() {
+        let queue = Queue::default();
+        let fill = |principal| {
+            std::iter::repeat_n(" ".repeat(1_024), 5_000)
+                .filter(|event| queue.push(event.clone(), principal))
+                .count()
+        };
+        assert_eq!([Some("a"), None, Some("b")].map(fill), [3_072 + 256, 0, 256]);
+        queue.written(513);
+        assert_eq!(fill(Some("a")), 1 + 256);
     }
 }

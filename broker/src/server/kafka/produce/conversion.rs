@@ -83,8 +83,7 @@ fn find_topic(
     }
     let image = shard.view.image();
     let topic = image.topic_by_name(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    let config = settings::topic_config(shard, &image, topic);
-    Ok((Rc::clone(topic), settings::batch_bytes_max(&config)))
+    Ok((Rc::clone(topic), settings::topic_batch_bytes_max(shard, &image, topic)))
 }
 
 fn check_leader(shard: &Shard, topic: &Topic, index: i32) -> Result<(), ErrorCode> {
