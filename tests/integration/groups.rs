@@ -131,10 +131,7 @@ fn two_members_get_assignments_commit_and_survive_a_kill() {
     let codes: Vec<_> = reply.members.iter().map(|member| member.error_code).collect();
     assert_eq!((reply.error_code, codes), (ErrorCode::None, vec![ErrorCode::None; 2]));
     assert_eq!(describe(&mut client, 6, "g").1, "Empty");
-    // The group counts as non-empty while the record of its last change is still being written.
-    while delete(&mut client, "g") == ErrorCode::NonEmptyGroup {
-        std::thread::yield_now();
-    }
+    assert_eq!(delete(&mut client, "g"), ErrorCode::None);
     assert_eq!(delete(&mut client, "g"), ErrorCode::GroupIdNotFound);
     assert_eq!(fetch(&mut client, 7, "g", id, 0), (ErrorCode::None, -1, String::new()));
 

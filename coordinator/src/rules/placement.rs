@@ -32,9 +32,17 @@ impl Draft<'_> {
                 .collect();
             [present, all]
         });
-        let brokers = rings.find(|it| it.len() >= factor).unwrap_or_else(|| self.ring(|_| true));
-        if factor > brokers.len() {
-            return Err(self.too_few_brokers(factor, brokers.len()));
+        let mut brokers =
+            rings.find(|it| it.len() >= factor).unwrap_or_else(|| self.ring(|_| true));
+        // As in Kafka, brokers that are down complete the number. Every partition is then assigned
+        // to all of `brokers`, and so has a leader.
+        let serving = brokers.len();
+        let down = self.image.brokers().filter(|it| it.state != BrokerState::Serving);
+        let down = down.filter(|it| !self.image.is_cordoned(it.broker));
+        let down = down.map(|it| (it.broker, it.rack.clone()));
+        brokers.extend(down.take(factor.saturating_sub(serving)));
+        if serving == 0 || factor > brokers.len() {
+            return Err(self.too_few_brokers(factor, serving));
         }
         let random_start = (self.seed.next() % brokers.len().max(1) as u64) as usize;
         let rotated = |position: usize| (random_start + position) % brokers.len();

@@ -90,6 +90,10 @@ fn rejection_reason(name: &str, value: &str) -> Option<String> {
     if let Effect::Key(instead) = key.effect {
         return Some(format!("setting '{name}' is replaced by the key or flag '{instead}'"));
     }
+    if name == crate::directories::CORDONED_LOG_DIRS && !value.trim().is_empty() {
+        let command = format!("corelog cluster config --broker ID --set {name}=...");
+        return Some(format!("setting '{name}' is not read from a file; run '{command}'"));
+    }
     let error: InvalidValue = super::check_broker_value(name, value).err()?;
     Some(format!("setting '{name}': {error}"))
 }
@@ -121,6 +125,7 @@ mod tests {
             error("log.dirs", "/a,/b"),
             "setting 'log.dirs' is replaced by the key or flag 'log-dirs'"
         );
+        assert!(error("cordoned.log.dirs", "*").contains("is not read from a file"));
         let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
         let message = error("authorizer.class.name", authorizer);
         assert!(message.ends_with("the `authorization` key"), "{message}");

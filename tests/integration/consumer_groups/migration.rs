@@ -10,12 +10,14 @@ use protocol::kafka::consumer_protocol::{
 };
 use protocol::kafka::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use protocol::kafka::join_group::{JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse};
+use protocol::kafka::leave_group::{LeaveGroupRequest, MemberIdentity};
 use protocol::kafka::sync_group::{
     SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse,
 };
 use protocol::{ErrorCode, TopicId};
 
 use super::{Member, find, list, send_heartbeat, topic_id};
+use crate::wait::eventually;
 use crate::wire::{Client, Server};
 
 const PARTITIONS: i32 = 6;
@@ -30,12 +32,14 @@ struct Classic {
     id: String,
     generation: i32,
     assigned: BTreeSet<i32>,
+    /// What this member adds to an assignment as the leader.
+    user_data: Option<&'static [u8]>,
 }
 
 impl Classic {
     fn new(server: &Server, group: &'static str) -> Self {
         let (id, assigned) = (String::new(), BTreeSet::new());
-        Self { client: server.connect(), group, id, generation: -1, assigned }
+        Self { client: server.connect(), group, id, generation: -1, assigned, user_data: None }
     }
 
     /// Joins the group and syncs. If this member is the leader, it assigns all partitions to
@@ -83,7 +87,7 @@ impl Classic {
         let mut all = Vec::new();
         let partitions = (0..PARTITIONS).collect();
         let assigned_partitions = vec![ConsumerProtocolPartitions { topic: "t", partitions }];
-        ConsumerProtocolAssignment { assigned_partitions, user_data: None }
+        ConsumerProtocolAssignment { assigned_partitions, user_data: self.user_data }
             .write(1, &mut all)
             .expect("a short name");
         let share = SyncGroupRequestAssignment { member_id: &self.id, assignment: &all };
@@ -228,12 +232,9 @@ fn group_migrates_to_consumer_protocol_and_back_online() {
         "{reply:?}"
     );
     // The third member leaves before the first rejoins, so the first gets all partitions.
-    let leaves = protocol::kafka::leave_group::LeaveGroupRequest {
+    let leaves = LeaveGroupRequest {
         group_id: "g",
-        members: vec![protocol::kafka::leave_group::MemberIdentity {
-            member_id: &third.id,
-            ..Default::default()
-        }],
+        members: vec![MemberIdentity { member_id: &third.id, ..Default::default() }],
         ..Default::default()
     };
     let response = client.call(Api::LeaveGroup, 4, &leaves);
@@ -266,6 +267,35 @@ fn migration_is_rejected_when_disabled() {
     assert_eq!(new.full_heartbeat(&[]).code, ErrorCode::GroupIdNotFound);
     assert_eq!(old.heartbeat(), ErrorCode::None);
     assert_eq!(seen(&mut client, "g"), is("Stable", "classic"));
+
+    // Nor can a classic member join a consumer group.
+    let members = vec![MemberIdentity { member_id: &old.id, ..MemberIdentity::default() }];
+    let leave = LeaveGroupRequest { group_id: "g", members, ..LeaveGroupRequest::default() };
+    client.call(Api::LeaveGroup, 5, &leave);
+    eventually("the group is converted", || new.full_heartbeat(&[]).code == ErrorCode::None);
+    let request = JoinGroupRequest {
+        group_id: "g",
+        session_timeout_ms: 10_000,
+        protocol_type: "consumer",
+        protocols: vec![JoinGroupRequestProtocol { name: "range", metadata: &[0; 10] }],
+        ..JoinGroupRequest::default()
+    };
+    let response = client.call(Api::JoinGroup, 9, &request);
+    let code = response.read::<JoinGroupResponse<'_>>().error_code;
+    assert_eq!(code, ErrorCode::InconsistentGroupProtocol);
+}
+
+#[test]
+fn a_group_whose_assignor_sends_user_data_does_not_migrate() {
+    let server = Server::start_with(&[], NO_REBALANCE_DELAY);
+    let mut client = server.connect();
+    assert_eq!(client.create("t", PARTITIONS, &[]), ErrorCode::None);
+    find(&mut client, "g");
+    let mut old = Classic { user_data: Some(b"tasks"), ..Classic::new(&server, "g") };
+    old.join();
+    let mut new = unjoined_member(&server, topic_id(&mut client, "t"));
+    assert_eq!(new.full_heartbeat(&[]).code, ErrorCode::GroupIdNotFound);
+    assert_eq!(old.heartbeat(), ErrorCode::None);
 }
 
 #[test]

@@ -118,6 +118,7 @@ pub(crate) async fn delete(shard: &Rc<Shard>, group: &str) -> Result<(), ErrorCo
     let id: String = group.to_owned();
     with_coordinator(shard, group, move |owner_shard, context: Rc<GroupPartition>| async move {
         let (id, per_step) = (Rc::from(id), owner_shard.config.tuning.offsets_per_step);
+        until_leave_is_written(&owner_shard, &context, &id).await;
         let mut _deleting = None;
         // The last write removes the group together with its remaining offsets.
         loop {
@@ -144,4 +145,16 @@ pub(crate) async fn delete(shard: &Rc<Shard>, group: &str) -> Result<(), ErrorCo
         response.await.map_err(|_closed| ErrorCode::NotCoordinator)?
     })
     .await
+}
+
+/// Waits briefly while a group has no members but is not idle. LeaveGroup is acknowledged before
+/// its record is written, and a client may delete the group at once.
+async fn until_leave_is_written(shard: &Shard, context: &GroupPartition, id: &str) {
+    let is_writing = |it: &GroupKind| it.state() == "Empty" && !it.is_idle();
+    for pause_ms in [1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000] {
+        if !context.machine.groups.borrow().get(id).is_some_and(|it| is_writing(&it.kind)) {
+            return;
+        }
+        shard.world.sleep(std::time::Duration::from_millis(pause_ms)).await;
+    }
 }

@@ -70,7 +70,7 @@ pub(crate) async fn join(shard: &Rc<Shard>, request: JoinRequest) -> JoinResult 
                     if request.member_id.is_empty() {
                         ensure_group(&owner_shard, &context, &request.group)?;
                     }
-                    migration::prepare_for_classic_member(&owner_shard, &context, &request.group)?;
+                    migration::prepare_for_classic_member(&owner_shard, &context, &request)?;
                     let join = to_join(&owner_shard, request);
                     let request = MemberRequest {
                         group: &group,

@@ -8,6 +8,7 @@ use protocol::kafka::group_log::{GroupKey, GroupMetadataValue, GroupValue};
 use super::classic::ClassicGroup;
 use super::consumer::{ConsumerGroup, GroupError, SUBSCRIPTIONS_TOO_COSTLY};
 use super::ensure_group;
+use super::members::JoinRequest;
 use super::state::Completion;
 use super::state::{Group, GroupKind, GroupPartition};
 use super::streams::StreamsGroup;
@@ -155,12 +156,14 @@ pub(super) fn write_conversion(
 /// is.
 ///
 /// # Errors
-/// The group is a streams group with members or with a write in progress.
+/// The group is a streams group with members or with a write in progress, or `request` would add a
+/// member to a consumer group although migration is disabled.
 pub(super) fn prepare_for_classic_member(
     shard: &Shard,
     context: &GroupPartition,
-    id: &str,
+    request: &JoinRequest,
 ) -> Result<(), ErrorCode> {
+    let (id, policy) = (request.group.as_str(), context.machine.settings.migration);
     let mut records = Records::default();
     {
         let mut groups = context.machine.groups.borrow_mut();
@@ -168,6 +171,13 @@ pub(super) fn prepare_for_classic_member(
         match kind {
             GroupKind::Consumer(consumer) if consumer.is_idle() => {
                 consumer.add_tombstones(&mut records).expect(FITS);
+            }
+            GroupKind::Consumer(consumer)
+                if !(policy.upgrade || policy.downgrade)
+                    && consumer.client_ids().len() > 0
+                    && consumer.find_member(&request.member_id, None).is_none() =>
+            {
+                return Err(ErrorCode::InconsistentGroupProtocol);
             }
             GroupKind::Streams(streams) if streams.is_idle() => {
                 streams.add_tombstones(&mut records).expect(FITS);

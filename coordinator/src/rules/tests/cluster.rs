@@ -545,11 +545,28 @@ fn replicas_are_spread_over_racks_and_active_brokers() {
             let holds = topic.partitions.iter().filter(|it| it.replicas.contains(&id)).count();
             assert_eq!((leads, holds), expected, "{racks:?} {factor}: broker {id}");
         }
-        let (code, message) = expect_error(cluster.create(named("u", 1, 7)));
+        let (code, message) = expect_error(cluster.create(named("u", 1, 8)));
         assert_eq!(code, ErrorCode::InvalidReplicationFactor);
         let registered = format!("only {} of {} registered", racks.len(), racks.len() + 1);
         assert!(message.contains(&registered), "{message}");
     }
+}
+
+#[test]
+fn a_broker_that_is_down_gets_replicas_only_if_the_others_are_too_few() {
+    let mut cluster = Cluster::of(3);
+    cluster.set(3, BrokerState::Fenced);
+    for (name, factor) in [("two", 2), ("three", 3)] {
+        cluster.create(named(name, 6, factor)).unwrap();
+        for partition in &cluster.image.topic_by_name(name).unwrap().partitions {
+            assert_eq!(partition.replicas.contains(&broker(3)), factor == 3);
+            assert!(partition.in_sync.len() == 2 && !partition.in_sync.contains(&broker(3)));
+            assert_eq!(partition.leader, Some(partition.in_sync[0]));
+        }
+    }
+    [1, 2].into_iter().for_each(|id| cluster.set(id, BrokerState::Fenced));
+    let (code, _) = expect_error(cluster.create(named("none", 1, 1)));
+    assert_eq!(code, ErrorCode::InvalidReplicationFactor);
 }
 
 #[test]

@@ -16,7 +16,8 @@ use super::{ConsumerGroup, ConsumerGroupConfig, DirtyMemberRecords, Now, Records
 
 impl ConsumerGroup {
     /// Upgrades a classic group; every member keeps its partitions. Returns `None` if a member's
-    /// subscription or assignment cannot be decoded.
+    /// subscription or assignment cannot be decoded, or an assignment has user data. Its assignor,
+    /// such as that of Kafka Streams, needs data that the group coordinator cannot compute.
     pub fn from_classic(
         id: Rc<str>,
         config: Rc<ConsumerGroupConfig>,
@@ -37,6 +38,9 @@ impl ConsumerGroup {
                 [] => Default::default(),
                 assignment => {
                     let assignment = ConsumerProtocolAssignment::read(assignment).ok()?;
+                    if assignment.user_data.is_some_and(|it| !it.is_empty()) {
+                        return None;
+                    }
                     resolve_partitions(&assignment.assigned_partitions, topics)
                 }
             };
