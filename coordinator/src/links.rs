@@ -22,6 +22,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// Interval at which identities are exchanged on an open connection.
 const IDENTIFY_INTERVAL: Duration = Duration::from_millis(500);
+/// The slowest connection that is kept, in bytes per second. An Identify request is sent behind the
+/// Raft entries, so it gets the time that they take at this rate, up to [`IDENTIFY_TIMEOUT_MAX`].
+const RATE_MIN: u64 = 100_000;
+const IDENTIFY_TIMEOUT_MAX: Duration = Duration::from_secs(30);
 
 /// This coordinator's identity, as sent to its peers.
 #[derive(Debug)]
@@ -91,6 +95,8 @@ struct Link {
     open: RefCell<Option<(PeerInfo, Peer)>>,
     /// Why the last attempt to connect failed, if it did.
     error: RefCell<Option<String>>,
+    /// The size of the entries sent since the last Identify request.
+    entry_bytes: Cell<u64>,
 }
 
 impl Links {
@@ -120,8 +126,11 @@ impl Links {
     /// Sends a Raft message to its recipient. It is dropped if there is no connection, which Raft
     /// tolerates.
     pub(crate) fn send(&self, message: &Message) {
-        if let Some(peer) = self.peer(message.to()) {
-            let sent = peer.send_one_way(message.payload(), |_, encoder| message.encode(encoder));
+        if let Some((link, peer)) = self.link(message.to()) {
+            let payload = message.payload();
+            link.entry_bytes
+                .update(|it| it + payload.iter().map(|it| it.len() as u64).sum::<u64>());
+            let sent = peer.send_one_way(payload, |_, encoder| message.encode(encoder));
             if let Err(error) = sent {
                 tracing::debug!(%error, ?message, "failed to send a Raft message");
             }
@@ -130,12 +139,16 @@ impl Links {
 
     /// The connection to the coordinator with this disk ID.
     pub(crate) fn peer(&self, disk: u64) -> Option<Peer> {
+        Some(self.link(disk)?.1)
+    }
+
+    fn link(&self, disk: u64) -> Option<(Rc<Link>, Peer)> {
         let links = self.links.borrow();
         links.values().find_map(|link| {
             let open = link.open.borrow();
             open.as_ref()
                 .filter(|(reported, _)| reported.disk == disk)
-                .map(|(_, peer)| peer.clone())
+                .map(|(_, peer)| (Rc::clone(link), peer.clone()))
         })
     }
 
@@ -169,6 +182,7 @@ impl Link {
                 Err(error) => tracing::debug!(%error, "cannot connect to another coordinator"),
             }
             self.open.take();
+            self.entry_bytes.take();
             let millis = RETRY_BACKOFF.as_millis() as u64;
             world.sleep(RETRY_BACKOFF + Duration::from_millis(world.random() % millis)).await;
         }
@@ -179,7 +193,9 @@ impl Link {
         while peer.is_alive() {
             let cluster_id = me.cluster_id.borrow().clone();
             let own = me.identity(&cluster_id);
-            let call = peer.call(CONNECT_TIMEOUT, Vec::new(), |id, to| own.encode(id, to));
+            let sending = Duration::from_millis(self.entry_bytes.take() * 1_000 / RATE_MIN);
+            let timeout = (CONNECT_TIMEOUT + sending).min(IDENTIFY_TIMEOUT_MAX);
+            let call = peer.call(timeout, Vec::new(), |id, to| own.encode(id, to));
             let Ok(response) = call.await else { return };
             let Ok(frame) = Frame::parse(&response) else { return };
             let Ok(identity) = CoordinatorIdentity::read_response(&frame) else { return };
