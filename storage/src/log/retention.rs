@@ -45,8 +45,10 @@ impl Log {
                     && active.max_timestamp >= 0
                     && now_ms.saturating_sub(active.max_timestamp) > config.retention_ms;
                 // A segment that is younger than the limit stays open, so that records with old
-                // timestamps do not cause a segment for each call.
-                let idle_ms = now_ms.saturating_sub(active.max_timestamp.max(active.created_ms));
+                // timestamps do not cause a segment for each call. A timestamp in the future does
+                // not keep a segment open.
+                let newest = Some(active.max_timestamp).filter(|it| *it <= now_ms).unwrap_or(0);
+                let idle_ms = now_ms.saturating_sub(newest.max(active.created_ms));
                 let idle = config.idle_roll_ms.is_some_and(|limit| idle_ms > limit);
                 active.length > 0 && (aged || expired || idle)
             })

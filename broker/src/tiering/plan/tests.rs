@@ -88,6 +88,14 @@ fn either_copy_lag_makes_a_segment_due() {
 }
 
 #[test]
+fn a_timestamp_in_the_future_does_not_delay_uploads() {
+    let mut tiers = tiers(&[], &[0, 100, 200, 300]);
+    (tiers.config.copy_lag_ms, tiers.now_ms) = (Some(5_000), 7_000);
+    tiers.local[0].newest_ms = 7_001;
+    assert_eq!((tiers.next_upload(), tiers.lag_bytes()), (Some((0..200, 200)), 200));
+}
+
+#[test]
 fn timestamps_in_the_future_expire_by_upload_time() {
     let mut tiers = tiers(&[0, 100], &[100, 200, 300]);
     tiers.retention_ms = Some(1_000);
