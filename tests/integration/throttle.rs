@@ -17,6 +17,7 @@ use tests::paths;
 use tests::wire::Wire;
 
 use crate::fixture::{end_cluster, is_apache_kafka, now_ms, port_rng};
+use crate::wait::eventually;
 use crate::wire::Client;
 
 const MIB: usize = 1 << 20;
@@ -99,6 +100,14 @@ fn reassignment_respects_replication_throttle() {
     }
     let (_, printed) = move_to(&cluster, from, &[]);
     assert!(!printed.contains("throttled"), "{printed}");
+    // A throttle that was in effect before is restored.
+    let standing = "leader.replication.throttled.rate=987654321";
+    cluster.command(&["config", "--broker", "1", "--set", standing]).unwrap();
+    move_to(&cluster, to, &["--throttle", "1GiB"]);
+    eventually("the earlier throttle is back", || {
+        let settings = cluster.command(&["config", "--broker", "1"]).unwrap();
+        settings.contains("987654321") && !settings.contains("1073741824")
+    });
     assert!(cluster.command(&["unthrottle"]).unwrap().contains("replication throttles removed"));
     end_cluster(cluster);
 }

@@ -84,9 +84,9 @@ impl Reassignment {
     pub(crate) async fn run(&self, cluster: &Cluster, out: &mut dyn Write) -> Result<(), CliError> {
         let admin = Admin::new(cluster);
         let throttle = self.throttle.filter(|_| !self.moves.is_empty());
-        let scope = ThrottleScope::for_moves(&self.moves);
+        let mut applied = None;
         if let Some(rate) = throttle {
-            scope.apply(&admin, rate.0).await?;
+            applied = Some(ThrottleScope::for_moves(&self.moves).apply(&admin, rate.0).await?);
             let limit = human_bytes(rate.0);
             let how = "if this is interrupted, 'corelog cluster unthrottle' removes the throttle";
             print_line(out, &format!("replication is throttled to {limit}/s; {how}"))?;
@@ -95,8 +95,11 @@ impl Reassignment {
             self.start(&admin).await?;
         }
         let (off_target, deleted) = self.wait(cluster, &admin, out).await?;
-        if throttle.is_some() {
-            scope.remove(&admin).await?;
+        if let Some(applied) = applied
+            && !applied.undo(&admin).await?
+        {
+            let why = "the brokers keep their throttle for another reassignment";
+            print_line(out, &format!("{why}; run 'corelog cluster unthrottle' after that"))?;
         }
         if off_target > 0 {
             return Err(CliError::Unfinished(format!(

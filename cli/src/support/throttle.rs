@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::{Admin, ClientError, ConfigChange, PlannedMove};
+use client::{Admin, ClientError, ConfigChange, ConfigEntry, ConfigSource, PlannedMove};
 
 const RATES: [&str; 2] =
     ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
@@ -40,21 +40,31 @@ impl ThrottleScope {
         Ok(Self { topics: topics.collect(), brokers: brokers.collect() })
     }
 
-    /// Limits replication to `rate` bytes per second, into and out of each broker.
-    pub(crate) async fn apply(&self, admin: &Admin, rate: u64) -> Result<(), ClientError> {
+    /// Limits replication to `rate` bytes per second, into and out of each broker. Replicas that
+    /// are throttled already stay so.
+    pub(crate) async fn apply(
+        self,
+        admin: &Admin,
+        rate: u64,
+    ) -> Result<AppliedThrottle, ClientError> {
+        let (mut previous_rates, mut previous_lists) = (BTreeMap::new(), BTreeMap::new());
         let rates = RATES.map(|name| ConfigChange::Set(name.to_owned(), rate.to_string()));
-        for broker in &self.brokers {
-            admin.alter_cluster_configs(Some(*broker), &rates).await?;
+        for &broker in &self.brokers {
+            // A broker that is down cannot be described, but its replicas can be moved.
+            let entries = admin.describe_cluster_configs(Some(broker)).await.unwrap_or_default();
+            previous_rates.insert(broker, own_values(&entries, RATES, ConfigSource::Broker));
+            admin.alter_cluster_configs(Some(broker), &rates).await?;
         }
         for (topic, replicas) in &self.topics {
-            let changes: Vec<ConfigChange> = REPLICAS
-                .iter()
-                .zip(replicas)
-                .map(|(name, replicas)| ConfigChange::Set((*name).to_owned(), list(replicas)))
-                .collect();
+            let previous = lists_of(admin, topic).await?;
+            let changes = [0, 1].map(|at| {
+                let all = items(previous[at].as_deref()).into_iter().chain(replicas[at].clone());
+                ConfigChange::Set(REPLICAS[at].to_owned(), list(&all.collect()))
+            });
             admin.alter_configs(topic, &changes).await?;
+            previous_lists.insert(topic.clone(), previous);
         }
-        Ok(())
+        Ok(AppliedThrottle { scope: self, previous_rates, previous_lists })
     }
 
     /// Removes the throttle settings from the topics and brokers.
@@ -75,11 +85,100 @@ impl ThrottleScope {
     }
 }
 
+/// The leader's and the follower's value of a throttle config; `None` if it is not set.
+type Values = [Option<String>; 2];
+
+/// A throttle that is in effect, and the configs that it has replaced.
+pub(crate) struct AppliedThrottle {
+    scope: ThrottleScope,
+    previous_rates: BTreeMap<i32, Values>,
+    previous_lists: BTreeMap<String, Values>,
+}
+
+impl AppliedThrottle {
+    /// Removes this throttle, but no other. Returns false if its rate stays in effect, because
+    /// another reassignment is throttled.
+    pub(crate) async fn undo(&self, admin: &Admin) -> Result<bool, ClientError> {
+        for ((topic, own), previous) in self.scope.topics.iter().zip(self.previous_lists.values()) {
+            let current = lists_of(admin, topic).await?;
+            let changes = [0, 1].map(|at| {
+                let left = without(current[at].as_deref(), &own[at], previous[at].as_deref());
+                change(REPLICAS[at], left)
+            });
+            match admin.alter_configs(topic, &changes).await {
+                // The topic may have been deleted during the reassignment.
+                Ok(()) | Err(ClientError::NoSuchTopic(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let is_needed = is_any_move_throttled(admin).await?;
+        let mut is_undone = true;
+        for (broker, previous) in &self.previous_rates {
+            let is_kept = |at: &usize| is_needed && previous[*at].is_none();
+            let restored = (0..2).filter(|at| !is_kept(at));
+            let changes =
+                Vec::from_iter(restored.map(|at| change(RATES[at], previous[at].clone())));
+            is_undone &= changes.len() == RATES.len();
+            admin.alter_cluster_configs(Some(*broker), &changes).await?;
+        }
+        Ok(is_undone)
+    }
+}
+
+async fn is_any_move_throttled(admin: &Admin) -> Result<bool, ClientError> {
+    let moves = admin.list_reassignments().await?;
+    for topic in BTreeSet::from_iter(moves.iter().map(|it| &it.partition.0)) {
+        if lists_of(admin, topic).await?.iter().flatten().any(|it| !it.is_empty()) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// The throttled replicas of a topic, or none if the topic has been deleted.
+async fn lists_of(admin: &Admin, topic: &str) -> Result<Values, ClientError> {
+    match admin.describe_configs(topic).await {
+        Err(ClientError::NoSuchTopic(_)) => Ok(Values::default()),
+        entries => Ok(own_values(&entries?, REPLICAS, ConfigSource::Topic)),
+    }
+}
+
+fn own_values(entries: &[ConfigEntry], names: [&str; 2], source: ConfigSource) -> Values {
+    names
+        .map(|name| entries.iter().find(|it| it.name == name && it.source == source)?.value.clone())
+}
+
+fn change(name: &str, value: Option<String>) -> ConfigChange {
+    match value {
+        Some(value) => ConfigChange::Set(name.to_owned(), value),
+        None => ConfigChange::Reset(name.to_owned()),
+    }
+}
+
+fn items(list: Option<&str>) -> BTreeSet<String> {
+    let items = list.unwrap_or_default().split(',').map(str::trim);
+    items.filter(|it| !it.is_empty()).map(str::to_owned).collect()
+}
+
+/// Removes from the `current` list those of the `own` replicas that the `previous` one lacked.
+fn without(
+    current: Option<&str>,
+    own: &BTreeSet<String>,
+    previous: Option<&str>,
+) -> Option<String> {
+    if current == Some("*") {
+        return previous.map(str::to_owned);
+    }
+    let left = &items(current) - &(own - &items(previous));
+    (!left.is_empty()).then(|| list(&left))
+}
+
 /// Formats the value of a throttled replicas config. A config value has at most 32,767 bytes, so a
 /// longer list becomes `*`, which throttles all replicas.
 fn list(replicas: &BTreeSet<String>) -> String {
     let list = replicas.iter().map(String::as_str).collect::<Vec<_>>().join(",");
-    if i16::try_from(list.len()).is_ok() { list } else { "*".to_owned() }
+    let is_all = replicas.contains("*") || i16::try_from(list.len()).is_err();
+    if is_all { "*".to_owned() } else { list }
 }
 
 #[cfg(test)]
@@ -102,5 +201,16 @@ mod tests {
         let replicas = |count| (0..count).map(|partition| format!("{partition}:1")).collect();
         assert_eq!(list(&replicas(2)), "0:1,1:1");
         assert_eq!(list(&replicas(10_000)), "*");
+        assert_eq!(list(&items(Some("*,0:1"))), "*");
+    }
+
+    #[test]
+    fn only_the_added_replicas_are_removed_from_a_list() {
+        let own = items(Some("0:1,0:2"));
+        let left = |current, previous| without(Some(current), &own, previous);
+        assert_eq!(left("0:1,0:2", None), None);
+        assert_eq!(left("0:1,0:2,5:1", Some("0:1")).as_deref(), Some("0:1,5:1"));
+        assert_eq!(left("*", Some("*")).as_deref(), Some("*"));
+        assert_eq!(left("*", None), None);
     }
 }
