@@ -210,6 +210,7 @@ fn refresh(shard: &Shard) {
         tiering.cache.limit.set(bytes);
     }
     tiering.cache.expire(shard.world.now());
+    tiering.expire_read_errors();
     tiering
         .progress
         .borrow_mut()

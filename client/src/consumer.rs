@@ -87,6 +87,8 @@ struct AssignedPartition {
     /// The partition's fetch size, which grows if a single batch does not fit.
     bytes_max: i32,
     last_batch: Option<LastBatch>,
+    /// Whether a storage error has been logged since the last successful fetch.
+    has_storage_error: bool,
 }
 
 /// The last fetched batch, which each new leader must confirm (KIP-320).
@@ -278,6 +280,7 @@ impl Shared {
             is_from_group: false,
             previous: None,
             last_batch: None,
+            has_storage_error: false,
             bytes_max: wire_bytes(self.config.partition_bytes_max),
         }
     }

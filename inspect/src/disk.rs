@@ -31,6 +31,25 @@ pub struct DiskReport {
     /// Each directory, if the broker has several.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub directories: Vec<DirectoryReport>,
+    /// Some of the damaged logs that no other replica can repair; at most [`LOSSES_MAX`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub losses: Vec<LossReport>,
+}
+
+/// The maximum length of [`DiskReport::losses`].
+pub const LOSSES_MAX: usize = 5;
+
+/// The lost or corrupt records of a partition's only in-sync replica.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LossReport {
+    /// The topic's name; `None` if the caller may not describe the topic.
+    pub topic: Option<String>,
+    /// The partition index.
+    pub partition: i32,
+    /// The first offset that is lost.
+    pub first_offset: i64,
+    /// The last offset that is lost. Some between the two may be intact.
+    pub last_offset: i64,
 }
 
 impl DiskReport {

@@ -17,7 +17,9 @@ use tests::device::Device;
 use tests::seeded::SeededRng;
 use tests::wire::Wire;
 
+use crate::deleted_topics::corelog;
 use crate::fixture::{Fixture, is_apache_kafka, now_ms};
+use crate::wait::eventually;
 
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -446,6 +448,34 @@ fn s30_bit_flip_in_coordinator_journal_is_logged_or_fails_startup() {
     // A single coordinator must not guess lost metadata, so some starts must fail.
     assert!(rejected > 0, "{served} served");
     fixture.clean_up();
+}
+
+#[test]
+fn health_reports_the_corrupt_records_of_an_only_replica_until_they_are_deleted() {
+    if is_apache_kafka() {
+        return;
+    }
+    let mut fixture = Fixture::start("lost-records");
+    let mut wire = fixture.topic("t", &[]);
+    for _ in 0..20 {
+        assert_eq!(wire.produce("t", 0, &one(&vec![7; 900_000])).unwrap().0, 0);
+    }
+    fixture.kill();
+    let is_segment = |it: &&PathBuf| it.extension().is_some_and(|it| it == "log");
+    let files = files_of(&fixture.plan.dir.join("topics"));
+    let segment = File::options().write(true).open(files.iter().find(is_segment).unwrap()).unwrap();
+    segment.write_all_at(b"damage", 2_200_000).unwrap();
+    fixture.launch();
+    let health = || corelog(&fixture, &["cluster", "health"], "");
+    eventually("health names the lost record", || {
+        fixture.connect().fetch("t", 0, 2).unwrap();
+        String::from_utf8_lossy(&health().stdout).contains("t:0, and records between offsets 2 and")
+    });
+    assert!(!health().status.success());
+    let delete = ["topic", "delete-records", "t", "--before-offset", "10", "--yes"];
+    assert!(corelog(&fixture, &delete, "").status.success());
+    eventually("the cluster is healthy", || health().status.success());
+    fixture.finish();
 }
 
 fn copy(from: &Path, to: &Path) {

@@ -9,6 +9,7 @@
 //! ```
 //! A partition with no other replica keeps its remaining data.
 
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -124,6 +125,20 @@ fn damaged_replicas(shard: &Shard) -> Vec<TopicPartition> {
     let lost = shard.store.logs().into_iter().filter(Log::has_lost_data).map(|log| log.partition());
     let missing = shard.view.missing_logs().into_iter().filter(|id| should_report(id, false));
     lost.filter(|id| should_report(id, true)).chain(missing).collect()
+}
+
+/// Returns the partitions of which this shard has the only in-sync replica and has lost records,
+/// each with the offsets from the first lost one to the last.
+pub(crate) fn unrepaired_losses(shard: &Shard) -> Vec<(TopicPartition, Range<i64>)> {
+    let (image, own_id) = (shard.view.image(), shard.node.broker_id);
+    let loss = |log: Log| {
+        let (id, start) = (log.partition(), log.log_start_offset().get());
+        let lost = log.lost_ranges().into_iter().filter(|it| it.end > start);
+        let lost = lost.reduce(|all, it| all.start.min(it.start)..all.end.max(it.end))?;
+        let is_alone = *image.partition(id.topic, id.index)?.in_sync == [own_id];
+        is_alone.then_some((id, lost.start.max(start)..lost.end))
+    };
+    shard.store.logs().into_iter().filter_map(loss).collect()
 }
 
 #[cfg(test)]

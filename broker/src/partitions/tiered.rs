@@ -23,7 +23,6 @@ use runtime::Nanos;
 use storage::{AbortedTransaction, Log, ReadLimit, TimeSearch};
 
 use crate::partitions::partition::Partition;
-use crate::shard::tiering::Activity;
 use crate::shard::tiering::cache::{Demand, Reader};
 use crate::shard::{Shard, settings};
 
@@ -146,7 +145,7 @@ fn skip_gap(
     }
     let error =
         format!("offset {} is in neither tier, and the store has yet to be searched", gap.start);
-    shard.tiering.note(id, Activity::Read, Some(error));
+    shard.tiering.note_failed_read(id, None, error);
     Err(Unavailable::Failed)
 }
 

@@ -148,6 +148,11 @@ pub(crate) async fn statuses(shard: &Rc<Shard>) -> Vec<(DiskStatus, Option<Strin
         let status = shard.on(id, |first: Rc<Shard>| async move {
             let (status, dir) = (first.disk.get(), first.store.dir().display());
             match first.store.fenced() {
+                Some(fence)
+                    if !first.has_several_directories() && status.state == DiskState::Failed =>
+                {
+                    (status, Some(format!("the disk has failed: {}", fence.error)))
+                }
                 _ if !first.has_several_directories() => (status, status.reason()),
                 Some(fence) => (
                     DiskStatus { state: DiskState::Failed, ..DiskStatus::default() },

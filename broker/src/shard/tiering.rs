@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use client::tiering::ObjectReader;
 use inspect::tiering::StoreProblem;
+use metadata::remote::objects::ObjectKey;
 use metadata::remote::ownership::StoreClaim;
 use protocol::{LeaderEpoch, TopicPartition};
 use runtime::sync::Semaphore;
@@ -54,6 +55,9 @@ impl Activity {
         }
     }
 }
+
+/// How long a failed read is reported.
+const READ_ERROR_LIFETIME: Duration = Duration::from_secs(60);
 
 /// Totals since the broker started.
 #[derive(Debug, Clone, Copy, Default)]
@@ -143,6 +147,8 @@ pub(crate) struct Tiering {
     /// By partition and leader epoch.
     pub(crate) progress: RefCell<BTreeMap<(TopicPartition, i32), Rc<LeaderProgress>>>,
     pub(crate) errors: RefCell<BTreeMap<(TopicPartition, Activity), String>>,
+    /// When a read of each partition last failed, with the object if it is missing or corrupt.
+    failed_reads: RefCell<BTreeMap<TopicPartition, (Nanos, Option<ObjectKey>)>>,
     counts: Cell<TieringCounts>,
 }
 
@@ -172,6 +178,7 @@ impl Tiering {
             restarting: RefCell::default(),
             progress: RefCell::default(),
             errors: RefCell::default(),
+            failed_reads: RefCell::default(),
             counts: Cell::default(),
         })
     }
@@ -205,6 +212,36 @@ impl Tiering {
             tracing::error!(%partition, error, "{}", activity.failure());
         }
         errors.insert((partition, activity), error);
+    }
+
+    /// Records a failed read. `damaged` is the object, if it is missing or corrupt.
+    pub(crate) fn note_failed_read(
+        &self,
+        partition: TopicPartition,
+        damaged: Option<ObjectKey>,
+        error: String,
+    ) {
+        self.failed_reads.borrow_mut().insert(partition, (self.world.now(), damaged));
+        self.note(partition, Activity::Read, Some(error));
+    }
+
+    /// Ends the read error of an object's partition, unless another object is damaged.
+    pub(crate) fn note_read(&self, object: &ObjectKey) {
+        let damaged = self.failed_reads.borrow().get(&object.partition).and_then(|it| it.1);
+        if damaged.is_none_or(|it| it == *object) {
+            self.note(object.partition, Activity::Read, None);
+        }
+    }
+
+    /// Forgets old read errors. Only a consumer repeats a read, so they may no longer be true.
+    pub(crate) fn expire_read_errors(&self) {
+        self.failed_reads.borrow_mut().retain(|partition, (at, _)| {
+            let is_recent = self.world.now().since(*at) < READ_ERROR_LIFETIME;
+            if !is_recent {
+                self.errors.borrow_mut().remove(&(*partition, Activity::Read));
+            }
+            is_recent
+        });
     }
 
     /// The error of a partition's most important activity that is failing.

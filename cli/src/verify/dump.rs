@@ -241,7 +241,12 @@ fn batches(path: &Path, detail: Detail, out: &mut impl Write) -> io::Result<()> 
         };
         let Some(batch) = bytes.get(position, header.bytes as usize)? else { break };
         let checked = RawBatch(batch).check();
-        let status = checked.as_ref().map_or_else(ToString::to_string, |_| "valid".to_owned());
+        let status = match &checked {
+            Ok(_) => "valid".to_owned(),
+            Err(error) => format!(
+                "corrupt, or partly still in the journal, which only 'log verify' reads: {error}"
+            ),
+        };
         writeln!(
             out,
             "at {position}: offsets {}..{} records {} bytes {} epoch {} largest timestamp {} {status}",

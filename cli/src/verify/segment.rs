@@ -144,7 +144,10 @@ pub(super) fn check(
                     "the data does not match the extent checksum in the journal at {at} of {}",
                     group_file.display()
                 );
-                let offsets = (extent.first, extent.next);
+                // The checksum also covers what the same write has rewritten before the extent.
+                let covered = batches.iter().find(|it| it.end > u64::from(extent.write_start));
+                let offsets =
+                    (covered.map_or(extent.first, |it| it.base.min(extent.first)), extent.next);
                 report.add_offsets_finding((&path, extent.write_start.into()), offsets, what);
             }
         }

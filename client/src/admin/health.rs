@@ -15,10 +15,12 @@ use inspect::certificates::{CertificateStatus, CertificatesQuery};
 use inspect::cluster::{
     BrokerStatus, ClusterReport, CoordinatorStatus, InSyncQuery, PartitionSet, PartitionSummary,
 };
-use inspect::disk::{DiskQuery, DiskReport};
+use inspect::disk::{DiskQuery, DiskReport, LossReport};
 use inspect::tiering::TieringQuery;
+use protocol::ErrorCode;
 use serde::Serialize;
 
+pub(super) use self::report::NewestReport;
 use super::Admin;
 use crate::error::ClientError;
 
@@ -30,6 +32,8 @@ const CERTIFICATE_WARNING_MS: i64 = 14 * 86_400_000;
 const PROBE_TIMEOUT: Duration = Duration::from_millis(750);
 /// A node that is stopped, one that hangs and one behind a broken network are all just silent.
 const BRING_BACK: &str = "start it, or check its host and network if it runs";
+/// A disk may be the cause of missing replicas, but need not be the only one.
+const FIX_DISKS: &str = "first fix the disks that accept no writes";
 /// The remedy for node certificates that are not valid, and for all that follows from them.
 const RENEW: &str = "first install valid certificates on those nodes, and then restart them \
                      together; see docs/user/runbooks/rotate-certificates.md";
@@ -111,8 +115,9 @@ impl Admin {
     /// # Errors
     /// As [`Self::cluster_report`].
     pub async fn cluster_health(&self) -> Result<ClusterHealth, ClientError> {
-        let (report, responding) = self.newest_report().await?;
+        let NewestReport { report, responding, failures } = self.newest_report().await?;
         let mut health = ClusterHealth::new(report, &responding);
+        failures.iter().for_each(|(id, error)| health.note_failure(*id, error));
         let query = TieringQuery { topic: None, problems_only: true };
         let (links, disks, tiering, certificates, fenced) = join5(
             self.inspect_each(
@@ -126,6 +131,9 @@ impl Admin {
             self.running_but_fenced(&health.brokers),
         )
         .await;
+        health.check_timeouts("cluster links", &links);
+        health.check_timeouts("disks", &disks);
+        health.check_timeouts("tiered storage", &tiering);
         if health.is_stale() {
             let query = InSyncQuery { brokers: health.brokers_down().into_iter().collect() };
             let found = self.inspect_each(&responding, &query, report::QUERY_TIMEOUT).await;
@@ -504,7 +512,9 @@ impl ClusterHealth {
             };
             if !disk.is_writable && self.brokers_down().iter().all(|down| *down == id) {
                 for problem in self.problems.iter_mut().filter(lacks_replicas) {
-                    problem.remedy = "first fix the disks that accept no writes".to_owned();
+                    if !problem.remedy.starts_with(FIX_DISKS) {
+                        problem.remedy = format!("{FIX_DISKS}; if it persists, {}", problem.remedy);
+                    }
                 }
             }
             if disk.state == "failed" {
@@ -513,7 +523,40 @@ impl ClusterHealth {
                 self.problems.sort_by_key(|it| (it.severity, it.kind != "disk"));
             }
         }
+        disk.losses.iter().for_each(|it| self.add_loss(id, it));
         self.disks.insert(id, disk);
+    }
+
+    fn add_loss(&mut self, broker: i32, loss: &LossReport) {
+        let LossReport { topic, partition, first_offset, last_offset } = loss;
+        let name = topic.as_ref().map_or("a partition".into(), |it| format!("{it}:{partition}"));
+        let message = format!(
+            "broker {broker} has the only in-sync replica of {name}, and records between offsets \
+             {first_offset} and {last_offset} are lost or corrupt; consumers and new replicas stop \
+             there"
+        );
+        let remedy = "see \"Data corruption\" in docs/user/data-directory.md";
+        self.add(Severity::Critical, "records_lost", message, remedy);
+    }
+
+    /// Reports the brokers that did not send their report on `subject` in time, so that its
+    /// problems do not go unnoticed.
+    fn check_timeouts<T>(&mut self, subject: &str, results: &[(i32, Result<T, ClientError>)]) {
+        for (id, result) in results {
+            if let Err(ClientError::Rejected { code: ErrorCode::RequestTimedOut, .. }) = result {
+                let message = format!("broker {id} did not report on its {subject} in time");
+                let remedy = "repeat the command, on a host with a faster connection to the broker";
+                self.add(Severity::Warning, "report_missing", message, remedy);
+            }
+        }
+    }
+
+    /// Adds the error with which the query to a broker has failed.
+    fn note_failure(&mut self, id: i32, error: &ClientError) {
+        let message = format!("broker {id} does not respond");
+        for problem in self.problems.iter_mut().filter(|it| it.message == message) {
+            problem.message = format!("{message}: {error}");
+        }
     }
 
     fn check_partitions(&mut self) {

@@ -191,6 +191,7 @@ impl Admin {
     /// copied, or has an open transaction of this cluster.
     /// `REQUEST_TIMED_OUT` if the mirrors were not complete in time. They then keep
     /// copying, and their producers keep waiting, until [`LinkAction::CancelPromotion`].
+    /// `NETWORK_EXCEPTION` if they are promoted, but their state could not be read afterwards.
     pub async fn promote(
         &self,
         name: &str,
@@ -202,8 +203,9 @@ impl Admin {
             // Without these, the report has older figures and fewer obstacles.
             let stored = self.on_all_brokers(name, LinkAction::StoreProgress, STATUS_TIMEOUT);
             let checked = self.check_own_transactions(name, topics);
-            let (_optional, (before, unchecked)) =
-                zip(stored, zip(self.link(name, topics), checked)).await;
+            // The check comes first, because the status can be large and shares its connection.
+            let (_optional, (unchecked, before)) =
+                zip(stored, zip(checked, self.link(name, topics))).await;
             let unchecked = unchecked?;
             self.alter_link(name, LinkAction::FinishPromotion(topics.clone(), None)).await?;
             [before.unwrap_or_default().obstacles, unchecked].concat()
@@ -232,7 +234,16 @@ impl Admin {
                 .as_ref()
                 .is_ok_and(|it| it.topics.iter().all(|it| it.state == PartitionState::Promoted));
             if is_final || world.now() > deadline {
-                return Ok(LinkStatus { obstacles, ..link? });
+                return link.map(|it| LinkStatus { obstacles, ..it }).map_err(|error| {
+                    let message = format!(
+                        "the mirrors are promoted, but their report could not be read ({error}); \
+                         'corelog link status' has it"
+                    );
+                    ClientError::Rejected {
+                        code: ErrorCode::NetworkException,
+                        message: Some(message),
+                    }
+                });
             }
             world.sleep(POLL_INTERVAL).await;
         }
@@ -278,7 +289,13 @@ impl Admin {
         let world = self.cluster.world();
         let deadline = world.now() + PRECHECK_TIMEOUT.min(options.timeout);
         loop {
-            let link = self.link(name, &options.topics).await?;
+            let link = self.link(name, &options.topics).await.map_err(|error| match error {
+                ClientError::Rejected { code: ErrorCode::RequestTimedOut, .. } => {
+                    let message = Some(format!("the link's status could not be read: {error}"));
+                    ClientError::Rejected { code: ErrorCode::InvalidRequest, message }
+                }
+                error => error,
+            })?;
             if link.topics.iter().all(|it| it.phase != "mirroring") {
                 return Ok(());
             }

@@ -109,7 +109,7 @@ impl Admin {
         &self,
         goal: &ReassignmentGoal,
     ) -> Result<Vec<PlannedMove>, ClientError> {
-        let (report, responding) = self.newest_report().await?;
+        let super::health::NewestReport { report, responding, .. } = self.newest_report().await?;
         let mut brokers = report.brokers;
         // A broker that has just failed is still in the ISR, and must not get the only replica.
         brokers.iter_mut().for_each(|it| it.is_up &= responding.contains(&it.id));

@@ -391,6 +391,7 @@ impl Shared {
         let initial =
             LastBatch { generation, next: requested.offset, epoch: confirmed_in, confirmed_in };
         self.parts.borrow_mut()[id.0].last_batch = last.or(before).or(Some(initial));
+        self.parts.borrow_mut()[id.0].has_storage_error = false;
         let arrival = FetchOutcome {
             data: parsed.fetched.map(|fetched| (fetched, parsed.bytes)),
             next: parsed.next.unwrap_or(requested.offset).max(requested.offset),
@@ -403,6 +404,11 @@ impl Shared {
     fn fail(&self, id: PartId, generation: Generation, code: ErrorCode) {
         let now = self.world().now().get();
         let part = self.parts.borrow()[id.0].clone();
+        if code == ErrorCode::KafkaStorageError && !part.has_storage_error {
+            self.parts.borrow_mut()[id.0].has_storage_error = true;
+            let (topic, partition) = (&*part.topic, part.partition);
+            tracing::warn!(topic, partition, "the broker cannot read the next records; retrying");
+        }
         let failure = if code == ErrorCode::OffsetOutOfRange {
             FetchFailure::OutOfRange
         } else {

@@ -103,6 +103,11 @@ impl Store {
                 Ok(end)
             }
             Err(ClientError::NoSuchTopic(_)) => Ok(0),
+            Err(ClientError::Channel(cause)) if cause.is_about_credentials() => Err(error!(
+                STORE_ERROR,
+                "Cannot read {TOPIC}, because the brokers reject the registry's own credentials \
+                 and not the caller's; check them in the registry's configuration: {cause}"
+            )),
             Err(cause) => Err(error!(STORE_ERROR, "Cannot read {TOPIC}: {cause}")),
         }
     }

@@ -16,8 +16,8 @@ use protocol::mutation::{self, Bug};
 use protocol::{ErrorCode, TopicPartition};
 use runtime::{ObjectError, TaskClass, World};
 
+use crate::shard::tiering::Tiering;
 use crate::shard::tiering::cache::{CacheKey, Cached, Demand, LoadFailure, LoadedBlocks};
-use crate::shard::tiering::{Activity, Tiering};
 
 /// One request reads consecutive blocks up to this size.
 pub(crate) const REQUEST_BYTES_MAX: u64 = 8 << 20;
@@ -226,7 +226,8 @@ impl Loader<'_> {
             // Reported here and not by the load, which also fails if the segment has just expired.
             if self.demand != Demand::ReadAhead && !failure.is_reported.replace(true) {
                 tiering.count(|it| it.damaged_objects += u64::from(failure.is_damage));
-                tiering.note(self.partition, Activity::Read, Some(failure.message.clone()));
+                let damaged = failure.is_damage.then_some(key.0);
+                tiering.note_failed_read(self.partition, damaged, failure.message.clone());
             }
             return Err(Unavailable::Failed);
         }
@@ -294,7 +295,7 @@ async fn load(tiering: Rc<Tiering>, key: CacheKey, blocks: Vec<Block>) {
             if intact == 0 {
                 failed(&format!("the block at byte {} is corrupt", range.start), true)
             } else {
-                tiering.note(object.partition, Activity::Read, None);
+                tiering.note_read(&object);
                 Cached::Blocks(Rc::new(loaded))
             }
         }
@@ -311,7 +312,7 @@ async fn load(tiering: Rc<Tiering>, key: CacheKey, blocks: Vec<Block>) {
         (Err(error @ ObjectError::NotFound), _) => failed(&error, true),
         (Err(error @ ObjectError::Permanent(_)), _) => failed(&error, false),
         (Err(error @ (ObjectError::Timeout | ObjectError::Retriable(_))), _) => {
-            tiering.note(object.partition, Activity::Read, Some(error.to_string()));
+            tiering.note_failed_read(object.partition, None, error.to_string());
             Cached::Loading
         }
     };

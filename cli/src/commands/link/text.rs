@@ -107,10 +107,14 @@ pub(super) fn status(link: &LinkStatus) -> String {
             .chain(link.obstacles.iter().map(obstacle))
             .chain(link.topics.iter().flat_map(losses)),
     );
-    if link.topics.iter().any(|it| it.state.is_stopped()) {
+    let stopped = link.topics.iter().filter(|it| it.state.is_stopped());
+    let stopped = Vec::from_iter(stopped.map(|it| it.name.as_str()));
+    if !stopped.is_empty() {
+        // Without topics, the command would also promote the mirrors that work.
+        let topics = if stopped.len() > 10 { "TOPIC...".to_owned() } else { stopped.join(" ") };
         lines.push(format!(
             "'corelog link resync {0} --all --dry-run' shows what must be discarded to continue; \
-             'corelog link promote {0} --force' keeps it and ends the copy",
+             'corelog link promote {0} {topics} --force' keeps it and ends the copy",
             link.name
         ));
     }

@@ -23,6 +23,15 @@ const ELECTION_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// `controller.quorum.fetch.timeout.ms`.
 const VOTER_TIMEOUT_MS: i64 = 10_000;
 
+/// The report of the broker with the newest metadata.
+pub(in crate::admin) struct NewestReport {
+    pub(in crate::admin) report: ClusterReport,
+    /// The ids of the brokers that responded.
+    pub(in crate::admin) responding: Vec<i32>,
+    /// The ids of the others, with the errors.
+    pub(in crate::admin) failures: Vec<(i32, ClientError)>,
+}
+
 impl Admin {
     /// Returns the state of the coordinators, brokers and partitions according to the broker with
     /// the newest metadata. Works without a quorum.
@@ -31,23 +40,21 @@ impl Admin {
     /// [`ClientError::Channel`] if no broker responds; [`ClientError::Rejected`] if the principal
     /// may not describe the cluster.
     pub async fn cluster_report(&self) -> Result<ClusterReport, ClientError> {
-        Ok(self.newest_report().await?.0)
+        Ok(self.newest_report().await?.report)
     }
 
-    /// Like [`Self::cluster_report`]. Also returns the ids of the brokers that responded.
-    pub(in crate::admin) async fn newest_report(
-        &self,
-    ) -> Result<(ClusterReport, Vec<i32>), ClientError> {
+    /// Like [`Self::cluster_report`], with the outcome of the query to each broker.
+    pub(in crate::admin) async fn newest_report(&self) -> Result<NewestReport, ClientError> {
         let world = self.cluster.world();
         let deadline = world.now() + ELECTION_TIMEOUT;
         loop {
-            let (mut reports, mut responding, mut failure) = (Vec::new(), Vec::new(), None);
+            let (mut reports, mut responding, mut failures) = (Vec::new(), Vec::new(), Vec::new());
             for (id, result) in self.inspect_all(&ClusterQuery {}, QUERY_TIMEOUT).await? {
                 match result {
                     Ok(report) => reports.push(report),
                     Err(error) if is_unsupported(&error) => {}
                     Err(error) => {
-                        failure = Some(error);
+                        failures.push((id, error));
                         continue;
                     }
                 }
@@ -59,10 +66,14 @@ impl Admin {
             let newest = reports
                 .into_iter()
                 .max_by_key(|it| (it.controller().is_some(), it.metadata_offset));
-            let mut report = match (newest, failure) {
-                (Some(report), _) => report,
-                (None, Some(error)) if responding.is_empty() => return Err(error),
-                (None, _) => self.report_from_kafka_apis().await?,
+            if responding.is_empty()
+                && let Some((_, error)) = failures.pop()
+            {
+                return Err(error);
+            }
+            let mut report = match newest {
+                Some(report) => report,
+                None => self.report_from_kafka_apis().await?,
             };
             report.failed_connections = failed;
             let is_missing = |id: &i32| report.brokers.iter().all(|it| it.id != *id);
@@ -70,7 +81,7 @@ impl Admin {
             let up = report.coordinators.iter().filter(|it| it.is_up).count();
             let is_electing = report.controller().is_none() && up > report.coordinators.len() / 2;
             if !is_electing || world.now() >= deadline {
-                return Ok((report, responding));
+                return Ok(NewestReport { report, responding, failures });
             }
             world.sleep(ELECTION_POLL_INTERVAL).await;
         }

@@ -94,7 +94,9 @@ fn with_one_node_down_no_other_can_stop() {
 
 #[test]
 fn failed_broker_blocks_stops_before_the_controller_fences_it() {
-    let health = ClusterHealth::new(report(&[1, 2, 3], &[1, 2, 3]), &[1, 2]);
+    let mut health = ClusterHealth::new(report(&[1, 2, 3], &[1, 2, 3]), &[1, 2]);
+    health.note_failure(3, &ClientError::Config("the reason".into()));
+    assert!(health.problems[0].message.ends_with("the reason"), "{health:?}");
     assert_eq!(kinds(&health), ["broker_unreachable"]);
     assert_eq!(health.stop_blockers(ClusterNode::Broker(1)), ["broker 3 does not respond"]);
     assert!(health.stop_blockers(ClusterNode::Broker(3)).is_empty());
@@ -134,6 +136,7 @@ fn disk_problems_make_the_cluster_unhealthy() {
         free_bytes: 1,
         total_bytes: 100,
         directories: Vec::new(),
+        losses: Vec::new(),
     };
     let mut health = ClusterHealth::new(report(&[1, 2, 3], &[1, 2, 3]), &[1, 2, 3]);
     health.add_disk(1, disk("healthy", true));
@@ -148,6 +151,16 @@ fn disk_problems_make_the_cluster_unhealthy() {
         ["the disk of broker 3 accepts no writes"]
     );
     assert!(health.stop_blockers(ClusterNode::Both(3)).is_empty());
+}
+
+#[test]
+fn a_report_that_times_out_makes_the_cluster_unhealthy() {
+    let mut health = ClusterHealth::new(report(&[1, 2, 3], &[1, 2, 3]), &[1, 2, 3]);
+    let failed = |code| Err(ClientError::Rejected { code, message: None });
+    health.check_timeouts("disks", &[(1, Ok(())), (2, failed(ErrorCode::UnsupportedVersion))]);
+    assert!(health.is_healthy());
+    health.check_timeouts("disks", &[(3, failed(ErrorCode::RequestTimedOut))]);
+    assert_eq!(kinds(&health), ["report_missing"]);
 }
 
 #[test]

@@ -1,22 +1,26 @@
 //! The state of the broker's disk, and the deleted topics that can be restored.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use inspect::disk::{
-    DeletedTopicReport, DeletedTopicsQuery, DirectoryReport, DiskQuery, DiskReport,
+    DeletedTopicReport, DeletedTopicsQuery, DirectoryReport, DiskQuery, DiskReport, LOSSES_MAX,
+    LossReport,
 };
 use metadata::acl::{Operation, ResourceType};
 use metadata::control::CommandError;
 use metadata::record::DiskState;
 use runtime::ShardId;
 
+use crate::partitions::scrub;
 use crate::server::authorizer::Authorizer;
 use crate::server::kafka::Request;
+use crate::shard::Shard;
 use crate::shard::disk::{self, DiskStatus};
 
 pub(super) async fn report(
     request: &Request,
-    _authorizer: &Authorizer,
+    authorizer: &Authorizer,
     _query: DiskQuery,
 ) -> Result<DiskReport, CommandError> {
     let (shard, image) = (&request.shard, request.shard.view.image());
@@ -67,12 +71,32 @@ pub(super) async fn report(
         (all.iter().map(|it| it.0.state).max().unwrap_or_default(), disk::total_space(&all));
     Ok(DiskReport {
         directories,
+        losses: losses(shard, authorizer).await,
         state: state.to_string(),
         is_writable: state.is_writable(),
         reason: all.into_iter().filter_map(|it| it.1).reduce(|all, next| format!("{all}; {next}")),
         free_bytes: space.free_bytes,
         total_bytes: space.total_bytes,
     })
+}
+
+async fn losses(shard: &Rc<Shard>, authorizer: &Authorizer) -> Vec<LossReport> {
+    let mut all = Vec::new();
+    for id in ShardId::all(shard.config.storage_shards()) {
+        let found = shard.on(id, |it: Rc<Shard>| async move { scrub::unrepaired_losses(&it) });
+        all.extend(found.await.unwrap_or_default());
+    }
+    let image = shard.view.image();
+    let reports = all.into_iter().filter_map(|(id, offsets)| {
+        let topic = image.topic(id.topic)?;
+        Some(LossReport {
+            topic: authorizer.can_describe_topic(topic).then(|| topic.name.to_string()),
+            partition: id.index.get(),
+            first_offset: offsets.start,
+            last_offset: offsets.end - 1,
+        })
+    });
+    reports.take(LOSSES_MAX).collect()
 }
 
 pub(super) async fn deleted_topics(
