@@ -17,6 +17,9 @@ const END: &str = "<!-- side-by-side: end -->";
 /// The client's share of total CPU at or above which throughput is considered client-bound.
 const CLIENT_BOUND: f64 = 0.45;
 
+/// The busy share of all CPUs above which a latency is mostly waiting for a CPU, and is not shown.
+const SATURATED: f64 = 0.85;
+
 /// Returns the pairs in which both runs had a similarly quiet machine.
 pub(crate) fn kept_pairs(runs: &[RunRow]) -> Vec<usize> {
     pairs(runs)
@@ -71,10 +74,14 @@ fn result(workload: &Workload, figure: &Figure, runs: &[&RunRow]) -> Option<Resu
         _ => ours.iter().filter_map(|(pair, ours)| Some(ours / theirs.get(pair)?)).collect(),
     };
     let summary = Summary::of(&judged)?;
-    let status = figure
-        .limit
-        .map_or("", |limit| TargetStatus::of(&summary, limit, figure.more_is_better).word());
     let middle = |system, key| Some(Summary::of(&list(runs, system, key))?.median);
+    let saturated = [Some(figure.ours), other].map(|system| {
+        let share = system.and_then(|system| middle(system, "machine_share"));
+        figure.is_latency() && share.is_some_and(|share| share > SATURATED)
+    });
+    let limit = figure.limit.filter(|_| !saturated.contains(&true));
+    let status =
+        limit.map_or("", |limit| TargetStatus::of(&summary, limit, figure.more_is_better).word());
     Some(ResultRow {
         number: workload.number,
         workload: workload.name.into(),
@@ -88,7 +95,8 @@ fn result(workload: &Workload, figure: &Figure, runs: &[&RunRow]) -> Option<Resu
             .flatten(),
         discarded: 0,
         noisy: false,
-        limit: figure.limit,
+        saturated,
+        limit,
         stretch: figure.stretch,
         more_is_better: figure.more_is_better,
         status: status.into(),
@@ -203,21 +211,22 @@ fn heading(setting: &Setting) -> String {
 
 fn result_line(result: &ResultRow) -> String {
     let summary = &result.summary;
-    let against = match (result.against, result.theirs) {
+    let shown =
+        |value, is_saturated| if is_saturated { "saturated".to_owned() } else { number(value) };
+    let ours = shown(result.ours, result.saturated[0]);
+    let against = match (result.against, result.theirs.map(|it| shown(it, result.saturated[1]))) {
         (Against::Nothing, _) | (_, None) => String::new(),
-        (Against::Kafka, Some(theirs)) => number(theirs),
+        (Against::Kafka, Some(theirs)) => theirs,
         (against, Some(theirs)) => {
-            let name = against.system().map_or("", System::name);
-            format!("{} {name}", number(theirs))
+            format!("{theirs} {}", against.system().map_or("", System::name))
         }
     };
-    let interval = format!(
-        "{} ({}..{}, {:.0} %)",
-        number(summary.median),
-        number(summary.low),
-        number(summary.high),
-        summary.coverage * 100.0
-    );
+    let interval = if result.saturated.contains(&true) {
+        String::new()
+    } else {
+        let [median, low, high] = [summary.median, summary.low, summary.high].map(number);
+        format!("{median} ({low}..{high}, {:.0} %)", summary.coverage * 100.0)
+    };
     let control =
         result.control.map(|control| format!("{}..{}", number(control.low), number(control.high)));
     let limit = match (result.limit, result.stretch) {
@@ -243,13 +252,11 @@ fn result_line(result: &ResultRow) -> String {
         None => number(result.written),
     };
     format!(
-        "| {} | {} | {} | {} | {} | {interval} | {}{discarded} | {} | {limit} | {status} | {:.0} % | \
-         {written} | {:.1} | {} |\n",
+        "| {} | {} | {} | {ours} | {against} | {interval} | {}{discarded} | {} | {limit} | {status} \
+         | {:.0} % | {written} | {:.1} | {} |\n",
         result.number,
         result.workload,
         result.figure,
-        number(result.ours),
-        against,
         summary.pairs,
         control.unwrap_or_default(),
         result.client_share * 100.0,

@@ -71,6 +71,8 @@ pub(crate) struct ResultRow {
     pub(crate) discarded: usize,
     /// Whether noisy pairs were included in the result.
     pub(crate) noisy: bool,
+    /// For a latency: whether Corelog and whether the baseline saturated the machine.
+    pub(crate) saturated: [bool; 2],
     pub(crate) limit: Option<f64>,
     pub(crate) stretch: Option<f64>,
     pub(crate) more_is_better: bool,
@@ -161,6 +163,7 @@ mod tests {
             control: None,
             discarded: 0,
             noisy: false,
+            saturated: [false; 2],
             limit: None,
             stretch: None,
             more_is_better: false,

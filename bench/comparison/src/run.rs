@@ -415,6 +415,7 @@ fn figures(outcome: &Outcome, used: &Usage, activity: &MachineActivity) -> BTree
     set("client_cpu_s_per_gb", client / (bytes / 1e9));
     // Relative to all CPUs, as the client-bound threshold expects.
     set("client_share", client / (activity.seconds * cpus));
+    set("machine_share", activity.busy / (activity.seconds * cpus));
     set("outside_percent", 100.0 * outside.max(0.0) / (activity.seconds * cpus));
     set("pressure_during", activity.pressure);
     set("stolen_s", activity.stolen);

@@ -89,6 +89,11 @@ pub(super) fn absolute(name: (&'static str, &'static str), limit: f64) -> Figure
 }
 
 impl Figure {
+    /// Whether the metric is a percentile of request or delivery times.
+    pub(crate) fn is_latency(&self) -> bool {
+        self.key.ends_with("_us")
+    }
+
     pub(super) fn or_better(self, stretch: f64) -> Self {
         Self { stretch: Some(stretch), ..self }
     }

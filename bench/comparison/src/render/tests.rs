@@ -102,6 +102,25 @@ fn all_noisy_pairs_are_reported_and_marked() {
 }
 
 #[test]
+fn only_the_latency_of_a_saturated_system_is_withheld() {
+    let table_of = |name: &str, key, kafka_share| {
+        let workload = plan::chosen(&[name.to_owned()], false).unwrap().remove(0);
+        let runs = [
+            run(0, 0, System::Kafka, &[(key, 900.0), ("machine_share", kafka_share)]),
+            run(0, 1, System::Corelog, &[(key, 225.0), ("machine_share", 0.5)]),
+        ];
+        table(&[Row::Result(results(&workload, &runs, false).remove(0))])
+    };
+    let text = table_of("steady-replicated", "ack_p99_us", 0.9);
+    assert!(text.contains("| 225 | saturated |  |") && text.contains("\n0 targets"), "{text}");
+    for text in
+        [table_of("steady-replicated", "ack_p99_us", 0.8), table_of("bulk-1k", "cpu_s_per_gb", 0.9)]
+    {
+        assert!(text.contains("| 225 | 900 | 0.250") && text.contains("1 met"), "{text}");
+    }
+}
+
+#[test]
 fn incomplete_pair_is_ignored() {
     let mut runs = eight_pairs();
     runs.retain(|run| run.pair != 2 || run.system != System::Corelog);

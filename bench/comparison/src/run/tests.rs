@@ -44,6 +44,7 @@ fn metrics_are_usage_divided_by_work() {
     // 6 s busy: 3 s broker, 1.5 s client, 0.5 s kernel workers.
     let cpus = thread::available_parallelism().unwrap().get() as f64;
     assert!((figures["outside_percent"] - 100.0 / (4.0 * cpus)).abs() < 1e-9, "{figures:?}");
+    assert!((figures["machine_share"] - 1.5 / cpus).abs() < 1e-9, "{figures:?}");
 }
 
 #[test]
