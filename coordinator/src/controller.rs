@@ -23,7 +23,7 @@ use crate::balancing::Balancing;
 use crate::change_log::log_changes;
 use crate::config::CoordinatorConfig;
 use crate::formats::raised_formats;
-use crate::limits::check_records;
+use crate::limits::{check_configs, check_records, config_limit};
 use crate::log_ends::LogEnds;
 use crate::node::{Node, PendingProposal};
 use crate::rules::{
@@ -206,7 +206,7 @@ impl Controller {
             None => image,
         };
         let seed = node.world.random();
-        let raised = raised_formats(&command, &image);
+        let (raised, config_bytes_max) = (raised_formats(&command, &image), config_limit(&command));
         let rules = Rules { unreachable: self.unreachable(&command, &image), ..self.rules.clone() };
         let Decision { records, reply } =
             rules.step_at(node.world.wall_ms(), command, &image, seed);
@@ -229,6 +229,7 @@ impl Controller {
         }
         let snapshot_bytes = node.state.borrow().snapshot_bytes;
         check_records(&records, &image, snapshot_bytes).map_err(ControllerError::TooLarge)?;
+        check_configs(&records, &image, config_bytes_max).map_err(ControllerError::TooLarge)?;
         let (parts, completed_for) = (entries(&records), self.completed_for.get());
         self.completed_for.set(completed_for.filter(|_| parts.len() <= 1));
         for records in parts {

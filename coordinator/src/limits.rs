@@ -3,7 +3,7 @@
 
 use metadata::Image;
 use metadata::acl::Permission;
-use metadata::control::{COMMAND_BYTES_MAX, Reply};
+use metadata::control::{COMMAND_BYTES_MAX, Command, Reply};
 use metadata::image::ConfigMap;
 use metadata::record::{RECORD_BYTES_MAX, Record, Resource};
 
@@ -26,15 +26,13 @@ pub(crate) fn check_records(
     if records.iter().any(|it| it.to_bytes().len() > RECORD_BYTES_MAX) {
         return Err("a name or a value is too large for a metadata record");
     }
-    if records.iter().any(|it| matches!(it, Record::RemoteLogCleared { .. })) {
-        // A recovery must not fail.
-        return Ok(());
-    }
-    if snapshot_bytes >= METADATA_BYTES_MAX && records.iter().any(|it| adds_metadata(it, image)) {
+    let is_recovery = records.iter().any(|it| matches!(it, Record::RemoteLogCleared { .. }));
+    let is_full = snapshot_bytes >= METADATA_BYTES_MAX;
+    if is_full && !is_recovery && records.iter().any(|it| adds_metadata(it, image)) {
         return Err("the metadata has reached its size limit of 256 MiB; run 'corelog cluster \
                     finalize' or delete topics");
     }
-    check_config_sizes(records, image)
+    Ok(())
 }
 
 /// Topic and broker configs do not count, because shortening retention is a remedy. Nor do the
@@ -56,8 +54,20 @@ fn adds_metadata(record: &Record, image: &Image) -> bool {
     }
 }
 
-/// Enforces [`CONFIG_BYTES_MAX`]. A config that does not grow can always be changed.
-fn check_config_sizes(records: &[Record], image: &Image) -> Result<(), &'static str> {
+/// The limit on the size of configs for `command`, in bytes. A recovery or a restore has none.
+pub(crate) const fn config_limit(command: &Command) -> usize {
+    match command {
+        Command::CreateTopics(..) | Command::AlterConfigs(..) => CONFIG_BYTES_MAX,
+        _ => usize::MAX,
+    }
+}
+
+/// Enforces a [`config_limit`]. A config that does not grow can always be changed.
+pub(crate) fn check_configs(
+    records: &[Record],
+    image: &Image,
+    bytes_max: usize,
+) -> Result<(), &'static str> {
     let (mut for_groups, mut for_topics) = (0, 0);
     for record in records {
         let Record::ConfigSet { resource, key, value } = record else { continue };
@@ -68,12 +78,12 @@ fn check_config_sizes(records: &[Record], image: &Image) -> Result<(), &'static 
         *added += counted_bytes(resource, value).saturating_sub(before);
     }
     let groups = image.configured().filter_map(|it| Some((it.clone(), image.configs(it)?)));
-    if for_groups > 0 && for_groups + total_bytes(groups) > CONFIG_BYTES_MAX {
+    if for_groups > 0 && for_groups + total_bytes(groups) > bytes_max {
         return Err("the configs of all groups would exceed 16 MiB; reset those of unused groups");
     }
     let topics = image.topics().map(|it| &**it).chain(image.deleted_topics().map(|it| &*it.topic));
     let topics = topics.map(|it| (Resource::Topic(it.id), &it.configs));
-    if for_topics > 0 && for_topics + total_bytes(topics) > CONFIG_BYTES_MAX {
+    if for_topics > 0 && for_topics + total_bytes(topics) > bytes_max {
         return Err("the long config values of all topics would exceed 16 MiB; reset some, such \
                     as the lists of throttled replicas, or purge deleted topics");
     }
@@ -161,15 +171,20 @@ mod tests {
         for (resource, capacity) in resources.iter().zip([1_008, 1_024]) {
             for key in 0..capacity {
                 let record = [set(resource, key, 16_384)];
-                assert_eq!(check_records(&record, &image, 0), Ok(()), "{resource:?} {key}");
+                assert_eq!(
+                    check_configs(&record, &image, CONFIG_BYTES_MAX),
+                    Ok(()),
+                    "{resource:?} {key}"
+                );
                 image.apply(&record[0]).unwrap();
             }
-            let accepts = |key, bytes| check_records(&[set(resource, key, bytes)], &image, 0);
+            let accepts =
+                |key, bytes| check_configs(&[set(resource, key, bytes)], &image, CONFIG_BYTES_MAX);
             assert!(accepts(capacity, 16_384).is_err() && accepts(0, 32_000).is_err());
             assert_eq!(accepts(0, 16_384), Ok(()));
         }
         let short = set(&resources[1], 2_000, SHORT_VALUE_BYTES);
-        assert_eq!(check_records(&[short], &image, 0), Ok(()));
+        assert_eq!(check_configs(&[short], &image, CONFIG_BYTES_MAX), Ok(()));
     }
 
     #[test]

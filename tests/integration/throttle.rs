@@ -101,8 +101,8 @@ fn reassignment_respects_replication_throttle() {
     let (_, printed) = move_to(&cluster, from, &[]);
     assert!(!printed.contains("throttled"), "{printed}");
     // A throttle that was in effect before is restored.
-    let standing = "leader.replication.throttled.rate=987654321";
-    cluster.command(&["config", "--broker", "1", "--set", standing]).unwrap();
+    let earlier = "leader.replication.throttled.rate=987654321";
+    cluster.command(&["config", "--broker", "1", "--set", earlier]).unwrap();
     move_to(&cluster, to, &["--throttle", "1GiB"]);
     eventually("the earlier throttle is back", || {
         let settings = cluster.command(&["config", "--broker", "1"]).unwrap();

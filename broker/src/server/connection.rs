@@ -50,6 +50,7 @@ pub(crate) mod handshake;
 mod log_limiter;
 mod receive_buffer;
 pub(crate) mod registry;
+mod request_memory;
 pub(crate) mod stats;
 pub(crate) mod tracer;
 mod unacknowledged;
@@ -57,9 +58,6 @@ mod writer;
 
 /// How long a connection handles requests that have already arrived before it yields.
 const PIPELINE_TIME_MAX: Duration = Duration::from_millis(2);
-/// A broker's requests up to this size do not count against `request-memory-bytes`. It is enough
-/// for a follower's positions in about 70,000 partitions.
-const UNCOUNTED_BROKER_REQUEST_BYTES: usize = 4 << 20;
 /// Smaller responses do not count against `response-memory-bytes`. `connection-in-flight-max` and
 /// `connections-max` bound their memory.
 const UNCOUNTED_RESPONSE_BYTES: usize = 4_096;
@@ -325,18 +323,7 @@ impl Connection {
     }
 
     async fn reserve(&self, receive_buffer: &mut ReceiveBuffer, frame_bytes: usize) {
-        // Producers hold request memory until the followers report their records as stored, so
-        // those reports must not wait for that memory.
-        let (network, is_small) =
-            (&self.shard.network, frame_bytes <= UNCOUNTED_BROKER_REQUEST_BYTES);
-        let memory = if is_small && self.is_broker() {
-            None
-        } else if is_small && self.is_named_as_broker() {
-            Some(&network.peer_request_memory)
-        } else {
-            Some(&network.request_memory)
-        };
-        let memory = (&self.shard.world, memory);
+        let memory = (&self.shard.world, request_memory::select(self, frame_bytes));
         let records_at: fn(&[u8]) -> Option<usize> = match self.is_native {
             false => kafka::records_at,
             true => protocol::native::payload_at,
@@ -497,12 +484,6 @@ impl Connection {
     /// Whether the peer has authenticated as a broker.
     pub(crate) fn is_broker(&self) -> bool {
         self.broker_key.get().is_some()
-    }
-
-    /// Without authorization, brokers do not authenticate, and only their client id identifies them.
-    fn is_named_as_broker(&self) -> bool {
-        self.shard.config.authorization.is_none()
-            && self.native_client_id.get().is_some_and(|it| crate::shard::peers::is_broker_name(it))
     }
 
     pub(crate) fn stats(&self) -> &Rc<stats::ConnectionStats> {

@@ -25,10 +25,10 @@ use protocol::wire::{EncodeError, Version, Wire};
 use runtime::{Nanos, ShardId};
 use security::delegation::InvalidToken;
 use security::kerberos::Negotiation;
-use security::scram;
 use security::scram::Server;
-use security::{plain, token};
+use security::token;
 
+use self::password::verify_password;
 use self::scram_exchange::{begin_scram, finish_scram, token_validity};
 use crate::config::Mechanism;
 use crate::partitions::response::EncodedResponse;
@@ -43,6 +43,7 @@ use crate::shard::metrics::Count;
 
 mod bearer;
 mod kerberos;
+mod password;
 mod scram_exchange;
 
 /// Maximum request size before authentication. With its length prefix it fits the connection's own
@@ -566,35 +567,6 @@ async fn delay_success(shard: &Rc<Shard>, (from, user): (IpAddr, &str), began: N
 
 fn is_different_user(sasl_session: &SaslSession, now: &Authenticated) -> bool {
     sasl_session.identity.borrow().as_ref().is_some_and(|before| before.user != now.user)
-}
-
-/// PLAIN: verifies the password against a SCRAM credential, on another thread because hashing takes
-/// milliseconds.
-async fn verify_password(shard: &Rc<Shard>, message: &[u8]) -> Outcome {
-    let Some((user, password)) = plain::parse(message) else {
-        return Outcome::Failed(String::new(), "malformed PLAIN message".to_owned());
-    };
-    let image = shard.view.image();
-    let mut hashes = ScramMechanism::ALL.into_iter();
-    let found = hashes.find_map(|it| image.scram(&user, it).map(|found| (it, found.clone())));
-    let exists = found.is_some();
-    let (mechanism, credential) = found.unwrap_or_else(|| {
-        let mechanism = ScramMechanism::Sha256;
-        (mechanism, scram::decoy(mechanism, decoy_key(shard).as_slice(), &user))
-    });
-    let checked = credential.clone();
-    let _permit = shard.network.auth_throttle.passwords.acquire(1).await;
-    let check = move || scram::has_password(mechanism, &checked, &password);
-    match shard.world.blocking(check).await {
-        Ok(true) if exists => {
-            let proof = Proof::Password(mechanism, credential);
-            let identity =
-                Authenticated { mechanism: Mechanism::Plain, user, proof, valid_for: None };
-            Outcome::Done(identity, Vec::new())
-        }
-        Ok(_) => Outcome::Failed(user, "wrong credentials".to_owned()),
-        Err(panicked) => Outcome::Failed(user, panicked.to_string()),
-    }
 }
 
 fn decoy_key(shard: &Shard) -> Vec<u8> {

@@ -315,6 +315,10 @@ impl Draft<'_> {
         for (at, key) in ["retention.ms", "retention.bytes"].into_iter().enumerate() {
             if theirs[at] > ours[at] && !mirror.is_overridden(key) {
                 configs.insert(key.to_owned(), i64::try_from(theirs[at]).unwrap_or(-1).to_string());
+                // Without uploads, the local retention is the only one, and must be the same.
+                if own.get("remote.log.copy.disable").is_some_and(|it| it == "true") {
+                    configs.insert(format!("local.{key}"), "-2".to_owned());
+                }
             }
         }
         configs

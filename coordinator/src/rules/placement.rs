@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use metadata::image::Broker;
 use metadata::record::{BrokerState, DiskState, PartitionRecord, Record};
-use protocol::{BrokerId, ErrorCode, LeaderEpoch, PartitionIndex, TopicId};
+use metadata::recovery::generation;
+use protocol::{BrokerId, ErrorCode, LeaderEpoch, PartitionIndex, TopicId, formats};
 
 use super::{CommandError, Draft};
 
@@ -20,6 +21,29 @@ impl Draft<'_> {
         count: usize,
         factor: usize,
     ) -> Result<Vec<Vec<BrokerId>>, CommandError> {
+        self.assign_with_spares(count, factor, Vec::new())
+    }
+
+    /// Like [`Self::assign_replicas`], but if too few brokers are serving, those that are down
+    /// complete the number, as in Kafka. That is safe only with a new topic id: such a broker may
+    /// have logs of any other that the metadata no longer lists.
+    pub(super) fn assign_replicas_of_new_topic(
+        &mut self,
+        count: usize,
+        factor: usize,
+    ) -> Result<Vec<Vec<BrokerId>>, CommandError> {
+        let down = self.image.brokers().filter(|it| it.state != BrokerState::Serving);
+        let down = down.filter(|it| !self.image.is_cordoned(it.broker));
+        let spares = down.map(|it| (it.broker, it.rack.clone())).collect();
+        self.assign_with_spares(count, factor, spares)
+    }
+
+    fn assign_with_spares(
+        &mut self,
+        count: usize,
+        factor: usize,
+        spares: Vec<BrokerRack>,
+    ) -> Result<Vec<Vec<BrokerId>>, CommandError> {
         // Brokers in maintenance or with disk problems get replicas only if the others are too few.
         let choices: [fn(DiskState) -> bool; 2] =
             [|disk| disk == DiskState::Healthy, DiskState::is_writable];
@@ -34,13 +58,9 @@ impl Draft<'_> {
         });
         let mut brokers =
             rings.find(|it| it.len() >= factor).unwrap_or_else(|| self.ring(|_| true));
-        // As in Kafka, brokers that are down complete the number. Every partition is then assigned
-        // to all of `brokers`, and so has a leader.
+        // With a spare, every partition is assigned to all of `brokers`, and so has a leader.
         let serving = brokers.len();
-        let down = self.image.brokers().filter(|it| it.state != BrokerState::Serving);
-        let down = down.filter(|it| !self.image.is_cordoned(it.broker));
-        let down = down.map(|it| (it.broker, it.rack.clone()));
-        brokers.extend(down.take(factor.saturating_sub(serving)));
+        brokers.extend(spares.into_iter().take(factor.saturating_sub(serving)));
         if serving == 0 || factor > brokers.len() {
             return Err(self.too_few_brokers(factor, serving));
         }
@@ -124,6 +144,11 @@ impl Draft<'_> {
                     "The manual partition assignment includes broker {number}, but all its log directories are cordoned."
                 ));
             }
+            if self.is_absent_since_recovery(broker) && !current.contains(&broker) {
+                return reject(format!(
+                    "The manual partition assignment includes broker {number}, but it has not served since the quorum was recovered."
+                ));
+            }
             replicas.push(broker);
         }
         if !replicas.iter().any(|it| self.is_active(*it)) {
@@ -140,6 +165,17 @@ impl Draft<'_> {
             )),
             _ => Ok(replicas),
         }
+    }
+
+    /// Such a broker may have the only log of a partition that the recovery has lost. It would take
+    /// that log for a new replica of the partition, and truncate it.
+    fn is_absent_since_recovery(&self, broker: BrokerId) -> bool {
+        let current = generation(self.image.version().get());
+        let is_serving_recorded = self.image.formats() >= formats::REGISTRATIONS;
+        self.image.broker(broker).is_some_and(|it| {
+            let last_epoch = if is_serving_recorded { it.served } else { it.epoch };
+            it.state == BrokerState::Fenced && generation(last_epoch) < current
+        })
     }
 
     /// Adds the records for new partitions, starting at index `first`. All active replicas are in

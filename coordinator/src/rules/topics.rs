@@ -168,7 +168,7 @@ impl Draft<'_> {
             }
         };
         self.check_partition_limits(count, in_request)?;
-        self.assign_replicas(count, factor)
+        self.assign_replicas_of_new_topic(count, factor)
     }
 
     fn plan_manual_assignment(&self, topic: &NewTopic) -> Result<Vec<Vec<BrokerId>>, CommandError> {

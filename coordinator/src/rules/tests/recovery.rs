@@ -61,6 +61,24 @@ fn report_begun(
 }
 
 #[test]
+fn a_broker_that_has_been_down_since_a_recovery_gets_no_added_partition() {
+    let mut cluster = Cluster::of(2);
+    cluster.create(named("t", 1, 2)).unwrap();
+    let (version, records) = first_image(&cluster.image, 7, &[]).unwrap();
+    cluster.image = Image::restore(version, &records).unwrap();
+    let add = |cluster: &mut Cluster, assignments| {
+        let request = AddPartitions { topic: "t".into(), count: 2, assignments };
+        cluster.run(Command::AddPartitions(vec![request], Mode::Apply));
+        cluster.image.topic_by_name("t").unwrap().partitions.len() == 2
+    };
+    cluster.join(1);
+    assert!(!add(&mut cluster, None) && !add(&mut cluster, Some(vec![vec![1, 2]])));
+    cluster.join(2);
+    cluster.set(2, BrokerState::Fenced);
+    assert!(add(&mut cluster, Some(vec![vec![1, 2]])));
+}
+
+#[test]
 fn the_longest_log_of_the_newest_epoch_leads_once_all_replicas_have_reported() {
     let (mut cluster, id) = recovered(&[]);
     assert_eq!(report(&mut cluster, id, &[(1, 0, 900), (2, 4, 70)]), None);

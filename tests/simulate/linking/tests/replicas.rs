@@ -101,21 +101,27 @@ fn an_epoch_that_a_tiered_mirror_continues_does_not_keep_its_earlier_end_offset(
 
 #[test]
 fn a_tiered_mirror_expires_nothing_once_its_source_is_compacted() {
-    let sim = Sim::new(1);
-    let played = sim.clone().run(|world| async move {
-        let new = Site::with_store(&sim, &world, 2, Some(SimObjects::default()));
-        let (old, new) = zip(Site::start(&sim, &world, 1), new).await;
-        create_topic(&old.cluster, "t", 1, &[("segment.ms", "500"), ("retention.ms", "60000")])
-            .await;
-        new.link_to(&old).await;
-        new.until_caught_up().await;
-        new.set("remote.storage.enable", "true").await;
-        old.set("cleanup.policy", "compact").await;
-        old.write(0..5).await;
-        world.sleep(90 * SECOND).await;
-        new.promote(true).await;
-        world.sleep(30 * SECOND).await;
-        assert_eq!(new.read("t").await, Vec::from_iter(0..5));
-    });
-    played.unwrap_or_else(|stuck| panic!("{stuck}"));
+    for has_uploads in [true, false] {
+        let sim = Sim::new(1);
+        let played = sim.clone().run(|world| async move {
+            let new = Site::with_store(&sim, &world, 2, Some(SimObjects::default()));
+            let (old, new) = zip(Site::start(&sim, &world, 1), new).await;
+            create_topic(&old.cluster, "t", 1, &[("segment.ms", "500"), ("retention.ms", "60000")])
+                .await;
+            new.link_to(&old).await;
+            new.until_caught_up().await;
+            new.set("remote.storage.enable", "true").await;
+            if !has_uploads {
+                new.set("local.retention.ms", "60000").await;
+                new.set("remote.log.copy.disable", "true").await;
+            }
+            old.set("cleanup.policy", "compact").await;
+            old.write(0..5).await;
+            world.sleep(90 * SECOND).await;
+            new.promote(true).await;
+            world.sleep(30 * SECOND).await;
+            assert_eq!(new.read("t").await, Vec::from_iter(0..5));
+        });
+        played.unwrap_or_else(|stuck| panic!("{stuck}"));
+    }
 }
