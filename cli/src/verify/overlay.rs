@@ -6,6 +6,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 
 use super::bytes::BLOCK;
+use super::entry::Extent;
 
 /// Read-ahead size for segment files.
 const READ_BYTES: usize = 4 << 20;
@@ -17,10 +18,16 @@ pub(super) struct Overlay {
 }
 
 impl Overlay {
-    /// Inserts `bytes` at `position`, discarding everything at or after that position.
-    pub(super) fn put(&mut self, position: u32, bytes: &[u8]) {
-        self.truncate(position);
-        self.pieces.insert(position, bytes.to_vec());
+    /// Inserts the part of `bytes` at `position` that is not below `flushed`, and discards
+    /// everything after that part's start.
+    pub(super) fn put(&mut self, position: u32, bytes: &[u8], flushed: u32) {
+        let start = position.max(flushed);
+        let Some(unflushed) = bytes.get((start - position) as usize..).filter(|it| !it.is_empty())
+        else {
+            return;
+        };
+        self.truncate(start);
+        self.pieces.insert(start, unflushed.to_vec());
     }
 
     /// Discards everything at or after `position`.
@@ -32,35 +39,30 @@ impl Overlay {
         }
     }
 
-    /// Discards the journal bytes that end at or before `position`, because the segment file
-    /// contains them.
-    pub(super) fn drop_below(&mut self, position: u32) {
-        self.pieces.retain(|&start, piece| start as usize + piece.len() > position as usize);
-    }
-
-    /// Copies the range `[position, position + out.len())` into `out`. Returns whether the overlay
-    /// covered all of it.
-    fn copy(&self, position: u64, out: &mut [u8]) -> bool {
+    /// Copies the overlay's bytes in `[position, position + out.len())` to their places in `out`.
+    /// Returns the position from which it covers all the rest of that range.
+    fn copy(&self, position: u64, out: &mut [u8]) -> u64 {
         let end = position + out.len() as u64;
-        let mut at = position;
-        for (&start, piece) in &self.pieces {
-            let (start, piece_end) = (u64::from(start), u64::from(start) + piece.len() as u64);
-            if piece_end <= at || start > at {
-                continue;
+        let mut covered_from = end;
+        let starts_before_end = ..u32::try_from(end).unwrap_or(u32::MAX);
+        for (&start, piece) in self.pieces.range(starts_before_end).rev() {
+            let start = u64::from(start);
+            let (from, to) = (start.max(position), (start + piece.len() as u64).min(end));
+            if to <= position {
+                break;
             }
-            let count = piece_end.min(end) - at;
-            let (from, to) = ((at - start) as usize, (at - position) as usize);
-            out[to..to + count as usize].copy_from_slice(&piece[from..from + count as usize]);
-            at += count;
-            if at == end {
-                return true;
+            out[(from - position) as usize..(to - position) as usize]
+                .copy_from_slice(&piece[(from - start) as usize..(to - start) as usize]);
+            if to == covered_from {
+                covered_from = from;
             }
         }
-        at == end
+        covered_from
     }
 }
 
-/// Reads a segment from its file below `flushed` and from the journal at and above `flushed`.
+/// Reads a segment from the journal where that has its bytes, and otherwise from its file below
+/// `flushed`. A direct write can complete while the flush of earlier bytes never does.
 #[derive(Debug)]
 pub(super) struct SegmentBytes<'a> {
     pub(super) file: Option<&'a File>,
@@ -73,6 +75,13 @@ pub(super) struct SegmentBytes<'a> {
 impl<'a> SegmentBytes<'a> {
     pub(super) fn new(file: Option<&'a File>, flushed: u64, overlay: &'a Overlay) -> Self {
         Self { file, flushed, overlay, cached_at: 0, cache: Vec::new() }
+    }
+
+    /// Whether the bytes of a direct write match the checksum in its journal entry.
+    pub(super) fn has_extent(&mut self, extent: &Extent) -> io::Result<bool> {
+        let bytes =
+            self.get(extent.write_start.into(), (extent.end - extent.write_start) as usize)?;
+        Ok(bytes.map(crc32c::crc32c) == Some(extent.crc))
     }
 
     /// Returns the bytes `[position, position + count)`, or `None` if neither the file nor the
@@ -101,9 +110,8 @@ impl<'a> SegmentBytes<'a> {
                 file.read_exact_at(&mut self.cache[..stored], position)?;
             }
             self.cache.resize(self.cache.len().max(count), 0);
-            if from_file < count
-                && !self.overlay.copy(position + ahead, &mut self.cache[from_file..count])
-            {
+            let covered_from = self.overlay.copy(position, &mut self.cache);
+            if from_file < count && covered_from > position + ahead {
                 self.cache.clear();
                 return Ok(None);
             }

@@ -33,6 +33,11 @@ pub(super) struct Replica {
 }
 
 impl Replica {
+    /// Returns the partition's directory, relative to the data directory.
+    pub(super) fn dir(&self) -> PathBuf {
+        PathBuf::from(format!("topics/{}", self.name()))
+    }
+
     /// Returns the partition's display name, `topic-id/index`.
     pub(super) fn name(&self) -> String {
         format!("{}/{}", super::bytes::uuid_text(self.recorded.topic), self.recorded.index)
@@ -221,9 +226,7 @@ impl Replica {
             }
             match segment.map(|it| (it.flushed, it.length)) {
                 Some((flushed, length)) if end <= length => {
-                    if end > flushed {
-                        self.overlays.entry(run.segment).or_default().put(run.position, bytes);
-                    }
+                    self.overlays.entry(run.segment).or_default().put(run.position, bytes, flushed);
                 }
                 // The checkpoint reflects a later truncation of the segment.
                 _ if before_checkpoint => {}
@@ -243,12 +246,10 @@ impl Replica {
         if segment.generation > 0 {
             return; // The data predates the segment's compaction.
         }
-        if end > segment.flushed {
-            let base = segment.base;
-            let is_dead = before_checkpoint && segment.is_sealed && segment.length <= run.position;
-            if !is_dead {
-                self.overlays.entry(base).or_default().put(run.position, bytes);
-            }
+        let is_dead = before_checkpoint && segment.is_sealed && segment.length <= run.position;
+        if !is_dead {
+            let flushed = segment.flushed;
+            self.overlays.entry(run.segment).or_default().put(run.position, bytes, flushed);
         }
         if before_checkpoint {
             return;
@@ -305,7 +306,7 @@ impl Replica {
             self.recorded_flushed.entry(base).or_insert(flushed);
         }
         if let Some(overlay) = self.overlays.get_mut(&extent.segment) {
-            overlay.drop_below(extent.end);
+            overlay.truncate(extent.write_start);
         }
         self.extents.push((group.file.clone(), group.at, extent));
     }

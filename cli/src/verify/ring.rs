@@ -187,6 +187,8 @@ pub(super) struct Chain<'a> {
     /// Offset ranges that were in damaged journal groups, taken from the table in the journal group
     /// that follows each damaged group.
     pub(super) lost: Vec<Row>,
+    /// The position up to which the journal is known to have been synced.
+    pub(super) durable: u64,
 }
 
 /// Follows the chain of journal groups and distinguishes an incomplete last write (torn tail) from
@@ -257,7 +259,7 @@ pub(super) fn chain<'a>(
             "shard {shard}: the journal ends in a torn tail at position {position} ({dropped} groups dropped); none of it was acknowledged"
         ));
     }
-    Chain { groups, lost }
+    Chain { groups, lost, durable }
 }
 
 /// Returns the journal file that contains `position`, inferred from nearby journal groups, or else

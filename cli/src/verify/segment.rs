@@ -1,9 +1,8 @@
 //! Checks the checksum, offsets and leader epoch of every batch in a segment
 //! (`docs/internals/format.md`, section 5.1).
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use super::bytes::uuid_text;
 use super::checkpoint::{Partition, Segment};
 use super::index;
 use super::overlay::{Overlay, SegmentBytes};
@@ -82,7 +81,7 @@ pub(super) fn check(
     report: &mut Report,
 ) -> Result<(), VerifyError> {
     let Partition { topic, index: partition, .. } = replica.recorded;
-    let dir = PathBuf::from(format!("topics/{}/{partition}", uuid_text(topic)));
+    let dir = replica.dir();
     if replica.recorded.state != 1 {
         // The partition is being deleted or moved, so its files may already be gone.
         expected_files.directory(&dir);
@@ -136,10 +135,7 @@ pub(super) fn check(
         for (group_file, at, extent) in
             replica.extents.iter().filter(|(_, _, extent)| extent.segment == segment.base)
         {
-            let count = (extent.end - extent.write_start) as usize;
-            let read = bytes.get(extent.write_start.into(), count);
-            let read = read.map_err(|error| directory.unreadable(&path, error))?;
-            if read.map(crc32c::crc32c) != Some(extent.crc) {
+            if !bytes.has_extent(extent).map_err(|error| directory.unreadable(&path, error))? {
                 let what = format!(
                     "the data does not match the extent checksum in the journal at {at} of {}",
                     group_file.display()

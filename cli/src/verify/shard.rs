@@ -4,8 +4,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use super::checkpoint::Partition;
 use super::manifest::Manifest;
+use super::overlay::{Overlay, SegmentBytes};
 use super::replay::{Replica, replay};
+use super::ring::Chain;
 use super::tree::{ExpectedFiles, entries_of};
 use super::{Directory, Report, VerifyError, checkpoint, ring, superblock};
 
@@ -49,9 +52,16 @@ pub(super) fn read(
     }
     let slots = slots(directory, &dir, expected_files)?;
     let ring = ring::read(directory, (&dir, &superblock), &slots, report)?;
-    let chain = ring::chain(&ring, &superblock, (&dir, shard), report);
+    let mut chain = ring::chain(&ring, &superblock, (&dir, shard), report);
     // The journal groups cannot be replayed without the checkpoint.
     let Some(recorded) = recorded else { return Ok(Vec::new()) };
+    if let Some(torn) = first_torn_group(directory, (shard, &recorded), &chain)? {
+        report.note(format!(
+            "shard {shard}: the journal ends in a torn tail at position {}, whose write to a segment is incomplete; none of it was acknowledged",
+            chain.groups[torn].position
+        ));
+        chain.groups.truncate(torn);
+    }
     let replicas = replay(directory, (shard, recorded), &chain, report)?;
     if !replicas.was_clean {
         report.note(format!("shard {shard}: not shut down cleanly"));
@@ -63,6 +73,32 @@ pub(super) fn read(
         }
     }
     Ok(replicas.by_log.into_values().collect())
+}
+
+/// Finds the first journal group of `chain` that is not known to be durable and has an extent that
+/// its segment file lacks. Recovery ends the journal before that group.
+fn first_torn_group(
+    directory: &Directory,
+    (shard, recorded): (u32, &[Partition]),
+    chain: &Chain<'_>,
+) -> Result<Option<usize>, VerifyError> {
+    // Log ids are resolved to partitions only by a replay.
+    let replicas = replay(directory, (shard, recorded.to_vec()), chain, &mut Report::default())?;
+    for (nth, group) in chain.groups.iter().enumerate().filter(|it| it.1.end > chain.durable) {
+        for replica in replicas.by_log.values() {
+            let extents =
+                replica.extents.iter().filter(|it| (&it.0, it.1) == (&group.file, group.at));
+            for (_, _, extent) in extents {
+                let path = replica.dir().join(format!("{:020}.log", extent.segment));
+                let (file, none) = (directory.open_if_exists(&path)?, Overlay::default());
+                let mut bytes = SegmentBytes::new(file.as_ref(), extent.end.into(), &none);
+                if !bytes.has_extent(extent).map_err(|error| directory.unreadable(&path, error))? {
+                    return Ok(Some(nth));
+                }
+            }
+        }
+    }
+    Ok(None)
 }
 
 /// Lists the slot numbers of the shard's journal files, which are named `ring-<slot>`.

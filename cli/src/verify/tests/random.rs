@@ -1,13 +1,15 @@
 //! Verifies the directories that random sequences of valid storage operations leave behind, after a
 //! clean shutdown and after a kill.
 
+use std::time::Duration;
+
 use futures_lite::future::or;
 use protocol::batch::RawBatch;
 use protocol::batch::builder::BatchBuilder;
 use protocol::batch::compress::Compression;
 use protocol::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
-use runtime::World;
 use runtime::sim::{DiskFaults, NodeId, Sim};
+use runtime::{TaskClass, World};
 use storage::{AppendContext, AppendOrigin, CompactionConfig, DataDir, Log, LogConfig, Store};
 
 use super::super::check;
@@ -26,10 +28,10 @@ fn offset_up_to(world: &World, log: &Log, end: Offset) -> Offset {
     start.plus(below(world, (end.get() - start.get()).unsigned_abs() + 1) as u32)
 }
 
-fn log_config(partition: TopicPartition) -> LogConfig {
+fn log_config(partition: TopicPartition, is_busy: bool) -> LogConfig {
     let compaction = CompactionConfig { dirty_ratio_min: 0.0, ..CompactionConfig::default() };
     LogConfig {
-        segment_bytes: 12_000,
+        segment_bytes: if is_busy { 300_000 } else { 12_000 },
         retention_ms: -1,
         compaction: (partition.index.get() > 0).then_some(compaction),
         ..LogConfig::default()
@@ -58,18 +60,18 @@ fn append(world: &World, log: &Log) {
     }
 }
 
-async fn step(world: &World, stores: &[Store]) {
+async fn step(world: &World, stores: &[Store], is_busy: bool) {
     let index = PartitionIndex::new(below(world, PARTITIONS) as i32).unwrap();
     let id = TopicPartition { topic: TopicId::new([7; 16]), index };
     let Some((store, log)) = stores.iter().find_map(|it| Some((it, it.log(id)?))) else {
         if !stores.iter().any(|it| it.has_files_of(id)) {
             let store = &stores[below(world, stores.len() as u64) as usize];
-            store.create(id, log_config(id), LeaderEpoch::ZERO).await.unwrap();
+            store.create(id, log_config(id, is_busy), LeaderEpoch::ZERO).await.unwrap();
         }
         return;
     };
-    log.configure(log_config(id));
-    match below(world, 20) {
+    log.configure(log_config(id, is_busy));
+    match below(world, if is_busy { 60 } else { 20 }) {
         0 => store.delete(id).await.unwrap(),
         1 => store.flush().await.unwrap(),
         2 => drop(log.start_epoch(epoch_after(&log, 1)).unwrap()),
@@ -83,12 +85,22 @@ async fn step(world: &World, stores: &[Store]) {
             store.compact(2_000).await.unwrap();
         }
         10 | 11 => store.durable(log.last_ticket()).await.unwrap(),
+        20..30 => {
+            let store = store.clone();
+            // The flush fails if the store is closed first.
+            world.spawn(TaskClass::Serve, async move { _ = store.flush().await });
+        }
+        30.. => {
+            append(world, &log);
+            store.durable(log.last_ticket()).await.unwrap();
+        }
         _ => append(world, &log),
     }
 }
 
-/// One run of a broker, which may change the number of shards first.
-async fn run_broker(world: &World) {
+/// One run of a broker, which may change the number of shards first. If it `is_busy`, it appends
+/// while it flushes, so that it may stop with a direct write in a file that lacks earlier bytes.
+async fn run_broker(world: &World, is_busy: bool) {
     let mut dir = open(world, 1).await;
     let shards = 1 + below(world, 2) as u16;
     if dir.manifest.shards != u32::from(shards) {
@@ -103,7 +115,7 @@ async fn run_broker(world: &World) {
         stores.push(Store::open(world.clone(), config(shard)).await.unwrap().0);
     }
     for _ in 0..below(world, 50) {
-        step(world, &stores).await;
+        step(world, &stores, is_busy).await;
     }
     for store in stores {
         store.close().await.unwrap();
@@ -114,7 +126,7 @@ fn check_seed(seed: u64) -> Result<(), String> {
     let sim = Sim::new(seed);
     sim.run(async |world| drop(open(&world, 1).await)).unwrap();
     let mut disk = sim.disk(NodeId(0));
-    let mut was_killed = false;
+    let (mut was_killed, is_busy) = (false, seed % 4 == 1);
     for start in 0..STARTS {
         let sim = Sim::new(seed * STARTS + start);
         disk = disk.kill();
@@ -123,9 +135,14 @@ fn check_seed(seed: u64) -> Result<(), String> {
         let is_clean = sim.run(async move |world| {
             // The first start creates the journal, without which there is nothing to verify.
             let halt_after_ops = (start > 0 && below(&world, 2) == 0).then(|| below(&world, 300));
-            running.set_faults(DiskFaults { halt_after_ops, ..DiskFaults::instant() });
+            let (outlier, outlier_time) = (0.1, Duration::from_millis(20));
+            let faults = match is_busy {
+                true => DiskFaults { outlier, outlier_time, ..DiskFaults::default() },
+                false => DiskFaults::instant(),
+            };
+            running.set_faults(DiskFaults { halt_after_ops, ..faults });
             let closed = async {
-                run_broker(&world).await;
+                run_broker(&world, is_busy).await;
                 true
             };
             let killed = async {
@@ -154,7 +171,7 @@ fn valid_operations_leave_no_findings() {
     let listed = std::env::var("CORELOG_SEED").ok();
     let seeds: Vec<u64> = match &listed {
         Some(list) => list.split(',').map(|it| it.parse().unwrap()).collect(),
-        None => [140, 143, 178, 247].into_iter().chain(0..50).collect(),
+        None => [117, 140, 143, 178, 245, 247, 3401].into_iter().chain(0..50).collect(),
     };
     let failures: Vec<String> = seeds.into_iter().filter_map(|it| check_seed(it).err()).collect();
     assert!(failures.is_empty(), "{failures:#?}");
