@@ -1,6 +1,8 @@
 //! The first elections after a quorum recovery, and the log's description of leader changes.
 
+use metadata::directories::{DirectoryCommand, LogDirectory};
 use metadata::events::{administrative_events, partition_events};
+use metadata::record::DiskState;
 use metadata::recovery::{first_image, generation, next_generation};
 use metadata::remote::{RestoredPartition, RestoredTopic, TieringCommand};
 use protocol::{LeaderEpoch, PartitionIndex};
@@ -76,6 +78,36 @@ fn a_broker_that_has_been_down_since_a_recovery_gets_no_added_partition() {
     cluster.join(2);
     cluster.set(2, BrokerState::Fenced);
     assert!(add(&mut cluster, Some(vec![vec![1, 2]])));
+}
+
+#[test]
+fn a_broker_that_has_lacked_a_directory_since_a_recovery_gets_no_added_partition_while_down() {
+    let mut cluster = Cluster::of(2);
+    cluster.create(named("t", 1, 2)).unwrap();
+    let (version, records) = first_image(&cluster.image, 7, &[]).unwrap();
+    cluster.image = Image::restore(version, &records).unwrap();
+    cluster.join(1);
+    for (state, partitions) in [(DiskState::Failed, 1), (DiskState::Healthy, 2)] {
+        cluster.join(2);
+        let directory = |(number, state)| LogDirectory {
+            id: [number; 16],
+            path: format!("/{number}"),
+            state,
+            free_bytes: 1 << 30,
+            total_bytes: 1 << 30,
+            replicas_max: 10,
+            registration: 0,
+        };
+        let report =
+            DirectoryCommand::Report([(1, DiskState::Healthy), (2, state)].map(directory).into());
+        let epoch = cluster.image.broker(broker(2)).unwrap().epoch;
+        cluster.run(Command::Directory(broker(2), epoch, report));
+        cluster.set(2, BrokerState::Fenced);
+        let request =
+            AddPartitions { topic: "t".into(), count: 2, assignments: Some(vec![vec![1, 2]]) };
+        cluster.run(Command::AddPartitions(vec![request], Mode::Apply));
+        assert_eq!(cluster.image.topic_by_name("t").unwrap().partitions.len(), partitions);
+    }
 }
 
 #[test]
