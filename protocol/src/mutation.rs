@@ -158,6 +158,12 @@ bugs! {
     MirrorUncommittedKept,
     /// A mirror's leader copies before its possible successors have truncated their logs.
     MirrorSuccessorsNotAwaited,
+    /// A mirror that cannot have its source's configs keeps its own, shorter retention.
+    MirrorRetentionNotExtended,
+    /// A mirror copies no configs while it cannot create a new partition.
+    MirrorConfigsAwaitPartition,
+    /// A timestamp in the future delays the upload of its segment and of all later ones.
+    FutureTimestampDelaysUpload,
     /// A quorum recovery forgets a resync that a replica has missed.
     StandbyResyncLost,
     /// The writer of an Iceberg table commits although the table's entry has changed.

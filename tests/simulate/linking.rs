@@ -24,6 +24,7 @@ use crate::machines::{ClusterNode, KAFKA, Machines};
 use crate::{Totals, replicas};
 
 pub(crate) mod outages;
+pub(crate) mod settings;
 pub(crate) mod standby;
 #[cfg(test)]
 mod tests;

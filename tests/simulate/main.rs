@@ -98,8 +98,9 @@ struct Options {
     /// Inject only the faults and actions whose name contains this text, such as "disk". With
     /// "disaster", run only the schedules that lose and recover whole clusters. With "linking", run
     /// only those with two linked clusters, with "standby", those in which one of the two loses its
-    /// metadata, with "mirror-outages", those in which a compacted mirror's brokers go down, and
-    /// with "iceberg", those with Iceberg tables.
+    /// metadata, with "mirror-outages", those in which a compacted mirror's brokers go down, with
+    /// "mirror-settings", those that change the settings of a mirror and its source, and with
+    /// "iceberg", those with Iceberg tables.
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     only: String,
     /// Instead of schedules, send this fixed request script to one broker, for instruction counting
@@ -160,6 +161,7 @@ fn main() -> ExitCode {
         linking::NAME,
         linking::standby::STANDBY,
         linking::outages::OUTAGES,
+        linking::settings::SETTINGS,
         tables::NAME,
     ]);
     if !names.into_iter().any(|name| name.contains(&options.only)) {

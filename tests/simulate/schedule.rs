@@ -45,6 +45,9 @@ pub(crate) fn run(seed: u64, only: &str) -> Totals {
     if only == linking::outages::OUTAGES {
         return Totals { schedules: 1, ..play(seed, linking::outages::simulate) };
     }
+    if only == linking::settings::SETTINGS {
+        return Totals { schedules: 1, ..play(seed, linking::settings::simulate) };
+    }
     if only == tables::NAME {
         return Totals { schedules: 1, ..play(seed, tables::simulate) };
     }
@@ -60,6 +63,9 @@ pub(crate) fn run(seed: u64, only: &str) -> Totals {
     }
     if only.is_empty() && seed % 8 == 3 {
         totals.add(play(seed, linking::outages::simulate));
+    }
+    if only.is_empty() && seed % 16 == 5 {
+        totals.add(play(seed, linking::settings::simulate));
     }
     if only.is_empty() && seed % 16 == 7 {
         totals.add(play(seed, tables::simulate));

@@ -87,7 +87,7 @@ impl Tiers {
                 || self.disk.needs_space()
                 || self.is_older(segment.newest_ms, copy_lag_ms)
                 // A timestamp in the future must not hold up this and all later segments.
-                || copy_lag_ms.is_some() && segment.newest_ms > self.now_ms
+                || copy_lag_ms.is_some() && segment.newest_ms > self.now_ms && !mutation::on(Bug::FutureTimestampDelaysUpload)
                 || copy_lag_bytes.is_some_and(|lag| newer_bytes >= lag);
             segment.is_sealed && is_due && !copy_disabled
         })

@@ -11,6 +11,7 @@ use metadata::links::{
     SourceTopic, Truncation, source_epoch_max,
 };
 use metadata::{Record, Resource, Topic, topic_name};
+use protocol::mutation::{self, Bug};
 use protocol::{ErrorCode, LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
 
 use super::mirrors::raised;
@@ -201,7 +202,10 @@ impl Draft<'_> {
             .check_config_map(configs.clone())
             .and_then(|it| self.check_tiering(&source.name, &before, &it).map(|()| it));
         // An existing mirror gets its new partitions whatever the configs are.
-        let (mut configs, result) = match checked {
+        let (mut configs, mut result) = match checked {
+            Err(error) if known.is_some() && mutation::on(Bug::MirrorRetentionNotExtended) => {
+                (before.clone(), Err(error))
+            }
             Err(error) if known.is_some() => {
                 (self.with_longer_retention(&before, &configs, &mirror), Err(error))
             }
@@ -213,13 +217,23 @@ impl Draft<'_> {
         let missing = (source.partitions as usize).saturating_sub(self.partition_count_of(id));
         let mut assignments = Vec::new();
         if missing > 0 {
-            self.check_cluster_partitions(missing)?;
             let factor = local
                 .as_ref()
                 .and_then(|it| it.partitions.first())
                 .map(metadata::Partition::target_factor);
             let factor = factor.unwrap_or_else(|| self.replication_factor_of(link, source));
-            assignments = self.assign_replicas(missing.min(PARTITIONS_PER_REQUEST), factor)?;
+            let assigned = self
+                .check_cluster_partitions(missing)
+                .and_then(|()| self.assign_replicas(missing.min(PARTITIONS_PER_REQUEST), factor));
+            match assigned {
+                // The other partitions keep copying, and need the source's retention.
+                Err(error)
+                    if known.is_some() && !mutation::on(Bug::MirrorConfigsAwaitPartition) =>
+                {
+                    result = Err(error);
+                }
+                assigned => assignments = assigned?,
+            }
         }
         self.alter_tiering(&Resource::Topic(id), &before, &configs)?;
 

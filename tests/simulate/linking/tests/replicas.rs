@@ -125,3 +125,18 @@ fn a_tiered_mirror_expires_nothing_once_its_source_is_compacted() {
         played.unwrap_or_else(|stuck| panic!("{stuck}"));
     }
 }
+
+#[test]
+fn a_mirror_that_cannot_create_a_partition_still_copies_its_retention() {
+    play(&[("retention.ms", "3600000")], async |old, new| {
+        new.kill(&new.nodes[2..]);
+        old.world.sleep(8 * SECOND).await;
+        old.admin.create_partitions("t", 2).await.unwrap();
+        old.set("retention.ms", "-1").await;
+        old.world.sleep(20 * SECOND).await;
+        assert_eq!(new.admin.describe_topic("t").await.unwrap().partitions.len(), 1);
+        let configs = new.admin.describe_configs("t").await.unwrap();
+        let retention = configs.iter().find(|it| it.name == "retention.ms").unwrap();
+        assert_eq!(retention.value.as_deref(), Some("-1"));
+    });
+}
