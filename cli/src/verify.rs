@@ -205,8 +205,19 @@ fn check_coordinator(
     let coordinator = Path::new("coordinator");
     expected_files.directory(coordinator);
     let log = coordinator.join("log");
-    if !directory.root.join(&log).join("manifest").exists() {
+    let (manifest, ballot) = (log.join("manifest"), coordinator.join("ballot"));
+    if !directory.root.join(&manifest).exists() {
+        for later in [log.join("topics"), coordinator.join("snapshots")] {
+            if !tree::entries_of(directory, &later)?.is_empty() {
+                let what = format!("the file is missing, although {} has files", later.display());
+                report.add_finding(&manifest, None, what);
+                break;
+            }
+        }
         return Ok(());
+    }
+    if !directory.root.join(&ballot).exists() {
+        report.add_finding(&ballot, None, "the file is missing");
     }
     let found = check(&directory.root.join(&log))?;
     let findings = found.findings.into_iter();

@@ -256,7 +256,7 @@ pub(super) fn chain<'a>(
     });
     if dropped > 0 || torn {
         report.note(format!(
-            "shard {shard}: the journal ends in a torn tail at position {position} ({dropped} groups dropped); none of it was acknowledged"
+            "shard {shard}: the journal ends in a torn tail at position {position} ({dropped} groups dropped); recovery discards it. A crash causes that only for unacknowledged records; after a clean stop, it is damage"
         ));
     }
     Chain { groups, lost, durable }

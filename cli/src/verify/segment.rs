@@ -88,6 +88,11 @@ pub(super) fn check(
         return Ok(());
     }
     check_record(&dir, replica, report);
+    for (first, next) in &replica.recorded.quarantined {
+        if *next > replica.recorded.log_start {
+            report.note(format!("{}: offsets {first}..{next} are marked as lost", replica.name()));
+        }
+    }
     let none = Overlay::default();
     let mut epoch = -1;
     for segment in &replica.recorded.segments {
@@ -289,6 +294,14 @@ impl SegmentScan<'_> {
                 }
                 Step::None => {
                     let aligned = (position + 1).next_multiple_of(BLOCK);
+                    let resumed = self
+                        .batch_after_zeros(position, aligned, length)
+                        .map_err(|error| directory.unreadable(self.path, error))?;
+                    if let Some(start) = resumed {
+                        hole_from.get_or_insert(position);
+                        (self.in_hole, position) = (true, start);
+                        continue;
+                    }
                     self.check_padding(position, aligned.min(length), hole_from.is_some(), report)
                         .map_err(|error| directory.unreadable(self.path, error))?;
                     if position.is_multiple_of(BLOCK) {
@@ -313,6 +326,32 @@ impl SegmentScan<'_> {
             .map_err(|error| directory.unreadable(self.path, error))
     }
 
+    /// Finds an intact batch that starts in `position + 1..aligned` with only zeros before it, as
+    /// after a damaged journal group whose bytes were never flushed.
+    fn batch_after_zeros(
+        &mut self,
+        position: u64,
+        aligned: u64,
+        length: u64,
+    ) -> std::io::Result<Option<u64>> {
+        const BASE_OFFSET_BYTES: u64 = 8;
+        let count = (aligned + BASE_OFFSET_BYTES).min(length) - position;
+        let bytes = self.bytes.get(position, count as usize)?.unwrap_or_default();
+        let Some(zeros) = bytes.iter().position(|it| *it != 0) else { return Ok(None) };
+        let after = position + zeros as u64 + 1;
+        for start in after.saturating_sub(BASE_OFFSET_BYTES).max(position + 1)..after.min(aligned) {
+            let header =
+                self.bytes.get(start, HEADER_BYTES)?.and_then(|it| header_at(it, self.next));
+            if let Some(header) = header.filter(|it| start + it.bytes <= length)
+                && let Some(bytes) = self.bytes.get(start, header.bytes as usize)?
+                && crc32c::crc32c(&bytes[21..]) == header.crc
+            {
+                return Ok(Some(start));
+            }
+        }
+        Ok(None)
+    }
+
     /// Parses and checks the batch at `position`, if there is one.
     fn step(&mut self, position: u64, length: u64, report: &mut Report) -> std::io::Result<Step> {
         if position + HEADER_BYTES as u64 > length {
@@ -330,12 +369,18 @@ impl SegmentScan<'_> {
         };
         let here = (self.path, position);
         let crc = crc32c::crc32c(&bytes[21..]);
+        // Offsets that are damaged must not hide the batches after them.
+        if header.base >= self.segment.end || !(header.base..=self.segment.end).contains(&after) {
+            report.add_finding(self.path, position, "the batch's offsets are outside its segment");
+            self.in_hole = true;
+            return Ok(Step::Batch { end });
+        }
         report.counts.batches += 1;
         report.counts.bytes += header.bytes;
         report.counts.records += u64::try_from(header.count).unwrap_or(0);
         if crc != header.crc {
             let what = "the batch's checksum does not match";
-            report.add_offsets_finding(here, (header.base, after.max(header.base)), what);
+            report.add_offsets_finding(here, (header.base, after), what);
         }
         if header.last_delta < 0
             || header.count < 0

@@ -57,7 +57,7 @@ pub(super) fn read(
     let Some(recorded) = recorded else { return Ok(Vec::new()) };
     if let Some(torn) = first_torn_group(directory, (shard, &recorded), &chain)? {
         report.note(format!(
-            "shard {shard}: the journal ends in a torn tail at position {}, whose write to a segment is incomplete; none of it was acknowledged",
+            "shard {shard}: the journal ends in a torn tail at position {}, whose write to a segment is incomplete; recovery discards it. A crash causes that only for unacknowledged records; after a clean stop, it is damage",
             chain.groups[torn].position
         ));
         chain.groups.truncate(torn);

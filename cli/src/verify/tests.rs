@@ -133,6 +133,35 @@ fn changed_base_offset_is_detected_despite_valid_batch_checksum() {
 }
 
 #[test]
+fn intact_batches_after_damage_are_not_reported_as_missing() {
+    let damages: [fn(&mut [u8]); 3] = [|it| it.fill(0), |it| it[2] ^= 1, |it| it[23] ^= 1];
+    for damage in damages {
+        let fixture = Fixture::new();
+        let path = fixture.dir.path().join(Fixture::segment(0));
+        let mut bytes = fs::read(&path).unwrap();
+        let end = |at: usize| {
+            at + 12 + u32::from_be_bytes(bytes[at + 8..at + 12].try_into().unwrap()) as usize
+        };
+        let second = end(0)..end(end(0));
+        damage(&mut bytes[second]);
+        fs::write(path, bytes).unwrap();
+        let mut found = findings(&fixture);
+        found.retain(|it| it.message.contains("no batch holds"));
+        assert_eq!(Vec::from_iter(found.iter().map(|it| it.offsets)), [Some((3, 6))]);
+    }
+}
+
+#[test]
+fn coordinator_without_its_manifest_is_reported() {
+    let fixture = Fixture::new();
+    let snapshots = fixture.dir.path().join("coordinator/snapshots");
+    fs::create_dir_all(&snapshots).unwrap();
+    assert_eq!(findings(&fixture), []);
+    fs::write(snapshots.join("1"), b"x").unwrap();
+    assert_eq!(findings(&fixture)[0].file, Path::new("coordinator/log/manifest"));
+}
+
+#[test]
 fn damaged_journal_group_is_reported_with_its_offsets() {
     let fixture = Fixture::new();
     let (start, _) = fixture.groups[2];
