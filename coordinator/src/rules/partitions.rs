@@ -81,6 +81,9 @@ impl Draft<'_> {
                 ),
             );
         }
+        // Until the first elections, a broker may have the only log of a partition that the
+        // recovery has lost. It would take that log for the new partition's, and truncate it.
+        self.check_elected(topic)?;
         let additional = new_count - current_count;
         self.check_partition_limits(additional, in_request)?;
         let Some(assignments) = &request.assignments else {

@@ -146,7 +146,7 @@ impl Draft<'_> {
             }
             if self.is_absent_since_recovery(broker) && !current.contains(&broker) {
                 return reject(format!(
-                    "The manual partition assignment includes broker {number}, but it has not served with all its log directories since the quorum was recovered."
+                    "The manual partition assignment includes broker {number}, but it has not served since the quorum was recovered."
                 ));
             }
             replicas.push(broker);
@@ -174,8 +174,7 @@ impl Draft<'_> {
         let is_serving_recorded = self.image.formats() >= formats::REGISTRATIONS;
         self.image.broker(broker).is_some_and(|it| {
             let last_epoch = if is_serving_recorded { it.served } else { it.epoch };
-            let lacks_directory = current > 0 && self.image.has_offline_directory(broker);
-            it.state == BrokerState::Fenced && (generation(last_epoch) < current || lacks_directory)
+            it.state == BrokerState::Fenced && generation(last_epoch) < current
         })
     }
 

@@ -123,16 +123,6 @@ fn a_broker_that_joined_empty_does_not_end_the_wait_after_a_repeated_recovery() 
 }
 
 #[test]
-fn a_partition_that_is_added_after_a_recovery_repeats_no_leader_epoch() {
-    let (mut cluster, TopicPartition { topic, .. }) = upgraded();
-    recover(&mut cluster, 1);
-    cluster.join(1);
-    cluster.grow("t", 2, None).unwrap();
-    let added = &cluster.image.topic(topic).unwrap().partitions[1];
-    assert_eq!((added.leader, added.leader_epoch.get()), (Some(broker(1)), 2_000_000));
-}
-
-#[test]
 fn a_later_recovery_forgets_the_lost_brokers_and_waits_for_one_with_data() {
     let (mut cluster, _) = upgraded();
     for (generation, lost) in [(1, &[broker(3)][..]), (2, &[])] {

@@ -1,8 +1,6 @@
 //! The first elections after a quorum recovery, and the log's description of leader changes.
 
-use metadata::directories::{DirectoryCommand, LogDirectory};
 use metadata::events::{administrative_events, partition_events};
-use metadata::record::DiskState;
 use metadata::recovery::{first_image, generation, next_generation};
 use metadata::remote::{RestoredPartition, RestoredTopic, TieringCommand};
 use protocol::{LeaderEpoch, PartitionIndex};
@@ -63,51 +61,30 @@ fn report_begun(
 }
 
 #[test]
-fn a_broker_that_has_been_down_since_a_recovery_gets_no_added_partition() {
-    let mut cluster = Cluster::of(2);
-    cluster.create(named("t", 1, 2)).unwrap();
-    let (version, records) = first_image(&cluster.image, 7, &[]).unwrap();
-    cluster.image = Image::restore(version, &records).unwrap();
-    let add = |cluster: &mut Cluster, assignments| {
-        let request = AddPartitions { topic: "t".into(), count: 2, assignments };
-        cluster.run(Command::AddPartitions(vec![request], Mode::Apply));
-        cluster.image.topic_by_name("t").unwrap().partitions.len() == 2
-    };
-    cluster.join(1);
-    assert!(!add(&mut cluster, None) && !add(&mut cluster, Some(vec![vec![1, 2]])));
-    cluster.join(2);
+fn a_partition_is_added_only_after_the_first_elections_and_repeats_no_leader_epoch() {
+    let (mut cluster, id) = recovered(&[]);
+    for assignments in [None, Some(vec![vec![1, 2, 3]])] {
+        assert_eq!(
+            expect_error(cluster.grow("t", 2, assignments)).0,
+            ErrorCode::LeaderNotAvailable
+        );
+    }
+    let (_, epoch) = report(&mut cluster, id, &[(1, 0, 5), (2, 0, 5), (3, 0, 5)]).unwrap();
     cluster.set(2, BrokerState::Fenced);
-    assert!(add(&mut cluster, Some(vec![vec![1, 2]])));
+    cluster.grow("t", 2, Some(vec![vec![1, 2, 3]])).unwrap();
+    assert!(cluster.image.topic(id.topic).unwrap().partitions[1].leader_epoch.get() >= epoch);
 }
 
 #[test]
-fn a_broker_that_has_lacked_a_directory_since_a_recovery_gets_no_added_partition_while_down() {
+fn a_broker_that_has_been_down_since_a_recovery_gets_no_replica() {
     let mut cluster = Cluster::of(2);
-    cluster.create(named("t", 1, 2)).unwrap();
     let (version, records) = first_image(&cluster.image, 7, &[]).unwrap();
     cluster.image = Image::restore(version, &records).unwrap();
     cluster.join(1);
-    for (state, partitions) in [(DiskState::Failed, 1), (DiskState::Healthy, 2)] {
-        cluster.join(2);
-        let directory = |(number, state)| LogDirectory {
-            id: [number; 16],
-            path: format!("/{number}"),
-            state,
-            free_bytes: 1 << 30,
-            total_bytes: 1 << 30,
-            replicas_max: 10,
-            registration: 0,
-        };
-        let report =
-            DirectoryCommand::Report([(1, DiskState::Healthy), (2, state)].map(directory).into());
-        let epoch = cluster.image.broker(broker(2)).unwrap().epoch;
-        cluster.run(Command::Directory(broker(2), epoch, report));
-        cluster.set(2, BrokerState::Fenced);
-        let request =
-            AddPartitions { topic: "t".into(), count: 2, assignments: Some(vec![vec![1, 2]]) };
-        cluster.run(Command::AddPartitions(vec![request], Mode::Apply));
-        assert_eq!(cluster.image.topic_by_name("t").unwrap().partitions.len(), partitions);
-    }
+    cluster.create(manually_assigned("t", &[(0, &[1, 2])])).unwrap_err();
+    cluster.join(2);
+    cluster.set(2, BrokerState::Fenced);
+    cluster.create(manually_assigned("t", &[(0, &[1, 2])])).unwrap();
 }
 
 #[test]
