@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use protocol::mutation::{self, Bug};
 use protocol::{LeaderEpoch, TopicId, TopicPartition};
 
 use crate::Topic;
@@ -27,6 +28,8 @@ pub const SCHEMAS_TOPIC: &str = "_schemas";
 pub const STORED_OVERRIDES: &str = "link.overrides";
 /// The configs that determine which records a topic keeps.
 pub const RETENTION_CONFIGS: [&str; 3] = ["cleanup.policy", "retention.ms", "retention.bytes"];
+/// Those of [`RETENTION_CONFIGS`] that have an effect only if the topic [`deletes`].
+pub const RETENTION_LIMITS: [&str; 2] = ["retention.ms", "retention.bytes"];
 /// The topic configs whose effective values follow the source.
 pub const COPIED_CONFIGS: [&str; 16] = [
     "cleanup.policy",
@@ -46,6 +49,11 @@ pub const COPIED_CONFIGS: [&str; 16] = [
     "segment.bytes",
     "segment.ms",
 ];
+
+/// Whether the `cleanup.policy` in the configs of a mirror or a source includes `delete`.
+pub fn deletes(configs: &ConfigMap) -> bool {
+    configs.get("cleanup.policy").is_none_or(|it| it.contains("delete"))
+}
 
 /// The highest leader epoch that a source may have at `now_ms`. It rises by one each second from
 /// 2^28 in 2026, so that a mirror of a source at the limit soon is a valid source itself.
@@ -134,7 +142,8 @@ pub struct Mirror {
     pub since_ms: i64,
     /// Those of [`COPIED_CONFIGS`] whose values on this cluster override the source's.
     pub overrides: Vec<String>,
-    /// Whether it was adopted with a shorter retention than its source's.
+    /// Whether it was adopted with a shorter retention than its source's that is no override, or
+    /// has deleted its remote tier.
     pub had_shorter_retention: bool,
     /// When the source last raised `delete.retention.ms`, and the lower value, which applies to the
     /// tombstones from before.
@@ -171,6 +180,21 @@ impl Mirror {
     /// Whether `config` does not follow the source.
     pub fn is_overridden(&self, config: &str) -> bool {
         self.overrides.iter().any(|it| it == config)
+    }
+
+    /// The values that the mirror takes from the configs of its `source`. Retention limits that the
+    /// source does not apply must not take effect through an overridden `cleanup.policy`.
+    pub fn followed_configs<'a>(
+        &'a self,
+        source: &'a ConfigMap,
+    ) -> impl Iterator<Item = (&'a str, &'a str)> {
+        let is_unlimited = self.is_overridden("cleanup.policy")
+            && !deletes(source)
+            && !mutation::on(Bug::MirrorAppliesUnusedRetention);
+        source.iter().filter(|it| !self.is_overridden(it.0)).map(move |(key, value)| {
+            let is_unused = is_unlimited && RETENTION_LIMITS.contains(&key.as_str());
+            (key.as_str(), if is_unused { "-1" } else { value })
+        })
     }
 
     /// Whether the mirror may keep records that the source has deleted.
@@ -266,7 +290,7 @@ pub enum Stop {
     Overtaken,
     /// The source may have removed tombstones or markers that were not copied.
     Stale,
-    /// An adopted partition has deleted old records that the source keeps.
+    /// The partition has deleted old records that the source keeps.
     Incomplete,
 }
 

@@ -162,6 +162,12 @@ bugs! {
     MirrorRetentionNotExtended,
     /// A mirror copies no configs while it cannot create a new partition.
     MirrorConfigsAwaitPartition,
+    /// A mirror copies nothing if a new default has made its own configs invalid.
+    MirrorOwnConfigsChecked,
+    /// A mirror with its own `cleanup.policy` applies retention limits that its source does not.
+    MirrorAppliesUnusedRetention,
+    /// A mirror that has deleted its remote tier passes for complete.
+    MirrorRemoteTierNotMissed,
     /// A timestamp in the future delays the upload of its segment and of all later ones.
     FutureTimestampDelaysUpload,
     /// A quorum recovery forgets a resync that a replica has missed.

@@ -176,8 +176,7 @@ impl LedMirror {
         let (stored, end) = (image.links().partition(id), log.log_end_offset().get());
         let (mirror, is_adopted) =
             (image.links().mirror(id.topic), stored.is_some_and(|it| it.is_adopted));
-        let may_lack_records = is_adopted
-            && mirror.is_some_and(|it| it.had_shorter_retention && !it.has_own_retention());
+        let may_lack_records = is_adopted && mirror.is_some_and(|it| it.had_shorter_retention);
         LocalLog {
             end,
             is_empty: log.is_empty() && tiered::log_start(&self.shard, log) >= end,

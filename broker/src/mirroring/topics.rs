@@ -64,6 +64,13 @@ pub(super) async fn run(context: Rc<LinkContext>) {
                     let known = all.get(&(context.name.clone(), TASK)).into_iter().flatten();
                     known.filter(|it| it.subject != TASK).cloned().collect()
                 }));
+            } else if let (Ok(obstacles), Ok(watched)) = (&mut result, watched) {
+                // Topics that were promoted by name. The others are still copied.
+                let links = image.links();
+                obstacles.extend(watched.into_iter().filter(|it| {
+                    let mirror = image.topic_id(&it.subject).and_then(|id| links.mirror(id));
+                    mirror.is_some_and(|it| it.link == context.name && it.state.is_promoted())
+                }));
             }
         }
         note(shard, &context.name, TASK, result);
@@ -139,10 +146,9 @@ fn is_current(image: &Image, link: &str, source: &SourceTopic) -> bool {
     image.links().mirror(topic.id).is_some_and(|it| {
         (it.link.as_str(), it.source_id) == (link, source.id)
             && topic.partitions.len() >= source.partitions as usize
-            && source
-                .configs
-                .iter()
-                .all(|(key, value)| it.is_overridden(key) || topic.configs.get(key) == Some(value))
+            && it
+                .followed_configs(&source.configs)
+                .all(|(key, value)| topic.configs.get(key).is_some_and(|it| it == value))
     })
 }
 

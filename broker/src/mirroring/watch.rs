@@ -97,9 +97,7 @@ async fn unmirrored(
         (first < count && !image.links().is_excluded(&context.name, name)).then(|| {
             obstacle(
                 name,
-                &format_args!(
-                    "The link was promoted without {name}:{first} and any later partitions."
-                ),
+                &format_args!("The promotion lacks {name}:{first} and any later partitions."),
             )
         })
     };

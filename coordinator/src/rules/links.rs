@@ -8,14 +8,14 @@ use metadata::control::{AlterConfigs, OperationKind};
 use metadata::image::ConfigMap;
 use metadata::links::{
     COPIED_CONFIGS, Link, LinkCommand, LinkRecord, Mirror, MirrorPartition, MirrorState, Progress,
-    SourceTopic, Truncation, source_epoch_max,
+    RETENTION_LIMITS, SourceTopic, Truncation, deletes, source_epoch_max,
 };
 use metadata::{Record, Resource, Topic, topic_name};
 use protocol::mutation::{self, Bug};
 use protocol::{ErrorCode, LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
 
 use super::mirrors::raised;
-use super::tiering::invalid;
+use super::tiering::{ends_tiering, invalid};
 use super::{CommandError, Draft, PARTITIONS_PER_REQUEST};
 
 const LINKS_MAX: usize = 32;
@@ -187,8 +187,8 @@ impl Draft<'_> {
         if let Some(topic) = local.as_ref().filter(|_| known.is_none()) {
             configs.extend(self.keep_own_retention(topic, source, &mut mirror)?);
         }
-        configs
-            .extend(source.configs.clone().into_iter().filter(|it| !mirror.is_overridden(&it.0)));
+        let followed = mirror.followed_configs(&source.configs);
+        configs.extend(followed.map(|(key, value)| (key.to_owned(), value.to_owned())));
         if known.is_none() {
             let is_compacted =
                 configs.get("cleanup.policy").is_some_and(|it| it.contains("compact"));
@@ -224,6 +224,7 @@ impl Draft<'_> {
             let factor = factor.unwrap_or_else(|| self.replication_factor_of(link, source));
             let assigned = self
                 .check_cluster_partitions(missing)
+                .and_then(|()| local.iter().try_for_each(|it| self.check_elected(it)))
                 .and_then(|()| self.assign_replicas(missing.min(PARTITIONS_PER_REQUEST), factor));
             match assigned {
                 // The other partitions keep copying, and need the source's retention.
@@ -235,7 +236,11 @@ impl Draft<'_> {
                 assigned => assignments = assigned?,
             }
         }
-        self.alter_tiering(&Resource::Topic(id), &before, &configs)?;
+        // A source cannot end tiering, and a new default may have made `before` itself invalid.
+        if known.is_none() || mutation::on(Bug::MirrorOwnConfigsChecked) {
+            self.alter_tiering(&Resource::Topic(id), &before, &configs)?;
+            mirror.had_shorter_retention |= ends_tiering(&before, &configs);
+        }
 
         if local.is_none() {
             self.add_record(Record::TopicCreated { topic: id, name: source.name.clone() });
@@ -291,16 +296,17 @@ impl Draft<'_> {
             ("retention.ms", ours.retention_ms, theirs.retention_ms),
             ("retention.bytes", ours.retention_bytes, theirs.retention_bytes),
         ];
+        let earlier = self.image.links().mirror(topic.id).into_iter().flat_map(|it| &it.overrides);
+        mirror.overrides.extend(earlier.filter(|key| topic.configs.contains_key(*key)).cloned());
         let mut longer = ConfigMap::new();
         for (key, own, other) in limits.into_iter().filter(|_| ours.cleanup.delete) {
-            mirror.had_shorter_retention |= own.unwrap_or(u64::MAX) < other.unwrap_or(u64::MAX);
+            mirror.had_shorter_retention |=
+                own.unwrap_or(u64::MAX) < other.unwrap_or(u64::MAX) && !mirror.is_overridden(key);
             if own.unwrap_or(u64::MAX) > other.unwrap_or(u64::MAX) {
                 longer.insert(key.to_owned(), own.map_or_else(|| "-1".into(), |it| it.to_string()));
             }
         }
-        let earlier = self.image.links().mirror(topic.id).into_iter().flat_map(|it| &it.overrides);
-        let earlier = earlier.filter(|key| topic.configs.contains_key(*key));
-        mirror.overrides.extend(earlier.chain(longer.keys()).cloned());
+        mirror.overrides.extend(longer.keys().cloned());
         mirror.overrides.sort();
         mirror.overrides.dedup();
         if ours.cleanup != theirs.cleanup && !mirror.is_overridden("cleanup.policy") {
@@ -312,7 +318,7 @@ impl Draft<'_> {
     }
 
     /// The configs of a mirror that cannot have the `rejected` ones. After a promotion, its `own`
-    /// retention must not delete records that the source keeps.
+    /// cleanup must not delete records that the source keeps.
     fn with_longer_retention(
         &self,
         own: &ConfigMap,
@@ -320,13 +326,22 @@ impl Draft<'_> {
         mirror: &Mirror,
     ) -> ConfigMap {
         let layers = self.controller.layers(&self.image);
-        let [ours, theirs] = [own, rejected].map(|it| {
-            let config = TopicConfig::resolve(&layers, Some(it));
-            let limits = [config.retention_ms, config.retention_bytes];
-            limits.map(|it| it.filter(|_| config.cleanup.delete).unwrap_or(u64::MAX))
-        });
+        let [ours, theirs] = [own, rejected].map(|it| TopicConfig::resolve(&layers, Some(it)));
         let mut configs = own.clone();
-        for (at, key) in ["retention.ms", "retention.bytes"].into_iter().enumerate() {
+        let mut copy =
+            |key: &str| configs.extend(rejected.get(key).map(|it| (key.into(), it.clone())));
+        if theirs.delete_retention_ms > ours.delete_retention_ms {
+            copy("delete.retention.ms");
+        }
+        if ours.cleanup.compact && !theirs.cleanup.compact {
+            copy("cleanup.policy");
+        }
+        let [ours, theirs] =
+            [TopicConfig::resolve(&layers, Some(&configs)), theirs].map(|config| {
+                let limits = [config.retention_ms, config.retention_bytes];
+                limits.map(|it| it.filter(|_| config.cleanup.delete).unwrap_or(u64::MAX))
+            });
+        for (at, key) in RETENTION_LIMITS.into_iter().enumerate() {
             if theirs[at] > ours[at] && !mirror.is_overridden(key) {
                 configs.insert(key.to_owned(), i64::try_from(theirs[at]).unwrap_or(-1).to_string());
                 // Without uploads, the local retention is the only one, and must be the same.
@@ -423,17 +438,18 @@ impl Draft<'_> {
         }
     }
 
-    /// A config that is set on a mirror no longer follows the source. One that is removed follows
-    /// it again, and keeps its value until then, because the default might delete records.
+    /// Completes `after` for a read-only mirror, and returns its overrides. A config that is set
+    /// no longer follows the source. One that is removed follows it again, and keeps its value
+    /// until then, because the default might delete records.
     pub(super) fn override_mirror_configs(
-        &mut self,
+        &self,
         resource: &Resource,
         alter: &AlterConfigs,
         before: &ConfigMap,
         after: &mut ConfigMap,
-    ) {
-        let Resource::Topic(id) = *resource else { return };
-        let Some(known) = self.image.links().read_only(id) else { return };
+    ) -> Option<(TopicId, Vec<String>)> {
+        let Resource::Topic(id) = *resource else { return None };
+        let known = self.image.links().read_only(id)?;
         let mut overrides = Vec::new();
         for key in COPIED_CONFIGS {
             let is_named = !alter.replace
@@ -447,8 +463,26 @@ impl Draft<'_> {
                 overrides.push(key.to_owned());
             }
         }
-        if overrides != known.overrides {
-            self.add_link_record(LinkRecord::Mirror(id, Mirror { overrides, ..known.clone() }));
+        // The copied limits were not in effect. The link copies them again if the source uses them.
+        if !deletes(before) && deletes(after) {
+            let copied =
+                RETENTION_LIMITS.iter().filter(|key| overrides.iter().all(|it| it != *key));
+            after.extend(copied.map(|key| ((*key).to_owned(), "-1".to_owned())));
+        }
+        Some((id, overrides))
+    }
+
+    /// Stores the `overrides` of a mirror. If its remote tier is deleted, it may lack records that
+    /// its source keeps, so its partitions are compared with the source's as after an adoption.
+    pub(super) fn alter_mirror(&mut self, id: TopicId, overrides: Vec<String>, ends_tiering: bool) {
+        let Some(known) = self.image.links().read_only(id).cloned() else { return };
+        let mut mirror = Mirror { overrides, ..known.clone() };
+        if ends_tiering && !mutation::on(Bug::MirrorRemoteTierNotMissed) {
+            mirror.had_shorter_retention = true;
+            self.compare_again(id);
+        }
+        if mirror != known {
+            self.add_link_record(LinkRecord::Mirror(id, mirror));
         }
     }
 

@@ -87,6 +87,16 @@ impl Draft<'_> {
         }
     }
 
+    /// Makes the leaders of a mirror compare their logs with the source's as after an adoption.
+    pub(super) fn compare_again(&mut self, topic: TopicId) {
+        let Some(topic) = self.image.topic(topic).cloned() else { return };
+        for (id, partition) in ids(&topic) {
+            let mut state = self.mirror_partition(id);
+            (state.is_adopted, state.progress.caught_up_end) = (true, None);
+            self.set_mirror_partition(id, state, next(partition.leader_epoch));
+        }
+    }
+
     /// Makes the partitions that a recovery adds to a mirror part of it. Their records are compared
     /// with the source's as after an adoption.
     pub(super) fn restore_mirror_partitions(

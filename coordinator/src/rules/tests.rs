@@ -6,6 +6,7 @@ mod cluster;
 mod configs;
 mod deleted_topics;
 mod disks;
+mod mirrors;
 mod reachability;
 mod recovery;
 mod schedule;

@@ -19,6 +19,11 @@ pub(super) fn invalid(message: impl Into<String>) -> CommandError {
     CommandError::new(ErrorCode::InvalidRequest, message)
 }
 
+/// Whether this change of a topic's configs deletes its remote tier.
+pub(super) fn ends_tiering(before: &ConfigMap, after: &ConfigMap) -> bool {
+    is_set(before, REMOTE_STORAGE_ENABLE) && !is_set(after, REMOTE_STORAGE_ENABLE)
+}
+
 impl Draft<'_> {
     pub(super) fn tiering(
         &mut self,
@@ -187,7 +192,7 @@ impl Draft<'_> {
         let Resource::Topic(id) = *resource else { return Ok(()) };
         let name = self.image.topic(id).map_or("", |topic| &topic.name);
         self.check_tiering(name, before, after)?;
-        if is_set(before, REMOTE_STORAGE_ENABLE) && !is_set(after, REMOTE_STORAGE_ENABLE) {
+        if ends_tiering(before, after) {
             let logs = self.image.remote_logs_of(id);
             let discards = logs.map(|(partition, log)| Record::RemoteLogAdvanced {
                 partition,

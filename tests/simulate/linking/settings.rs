@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use client::{ConfigChange, Producer, Record};
 use futures_lite::future::zip;
+use inspect::links::LinkAction;
 use inspect::tiering::TieringQuery;
 use runtime::World;
 use runtime::sim::{Sim, SimObjects};
@@ -33,7 +34,7 @@ const OF_SOURCE: [Settings; 5] = [
     &[("cleanup.policy", "compact,delete")],
     &[("cleanup.policy", "delete")],
 ];
-const OF_MIRROR: [Settings; 4] = [
+const OF_MIRROR: [Settings; 6] = [
     &[("remote.storage.enable", "true")],
     &[("remote.storage.enable", "true"), ("local.retention.ms", "2000")],
     &[
@@ -46,6 +47,8 @@ const OF_MIRROR: [Settings; 4] = [
         ("local.retention.ms", "60000"),
         ("remote.log.copy.disable", "true"),
     ],
+    &[("remote.storage.enable", "false"), ("remote.log.delete.on.disable", "true")],
+    &[("cleanup.policy", "delete")],
 ];
 
 pub(crate) async fn simulate(sim: Sim, world: World) -> Totals {
@@ -59,15 +62,26 @@ pub(crate) async fn simulate(sim: Sim, world: World) -> Totals {
 
     let draw = |below: usize| (world.random() % below as u64) as usize;
     let (mut written, mut partitions, mut down) = (0, 1, None);
+    if draw(3) > 0 {
+        mirror.try_to_set(OF_MIRROR[draw(2)]).await;
+    }
     for _ in 0..2 + draw(7) {
         source.write_keyed(written, if draw(12) == 0 { AHEAD_MS } else { 0 }).await;
         written += 1;
-        match draw(6) {
+        match draw(7) {
             0 | 1 => source.try_to_set(OF_SOURCE[draw(OF_SOURCE.len())]).await,
             2 | 3 => mirror.try_to_set(OF_MIRROR[draw(OF_MIRROR.len())]).await,
             4 => {
                 partitions += 1;
                 source.admin.create_partitions(TOPIC, partitions).await.expect("a healthy source");
+            }
+            5 => {
+                let two_days =
+                    ConfigChange::Set("log.local.retention.ms".into(), "172800000".into());
+                let changes = [two_days];
+                let altered = mirror.admin.alter_cluster_configs(None, &changes);
+                let outcome = world.timeout(2 * SECOND, altered).await;
+                tracing::info!(?outcome, "default change");
             }
             _ => match down.take() {
                 Some(broker) => mirror.machines.start(broker),
@@ -77,6 +91,12 @@ pub(crate) async fn simulate(sim: Sim, world: World) -> Totals {
         source.pause_randomly(4_000).await;
     }
     world.sleep(RETENTION + 10 * SECOND).await;
+    // A mirror that has deleted its remote tier stops.
+    let status = mirror.until("a status", |_| true).await;
+    if status.topics.iter().flat_map(|it| &it.partitions).any(|it| it.state.is_stopped()) {
+        mirror.alter(LinkAction::Resync(vec![TOPIC.into()])).await;
+        mirror.until_caught_up().await;
+    }
     mirror.promote(true).await;
     down.into_iter().for_each(|it| mirror.machines.start(it));
     world.sleep(20 * SECOND).await;
@@ -123,7 +143,8 @@ impl Site {
 
     /// A short local retention also closes an idle segment, so all `count` records are then due.
     async fn check_uploads(&self, count: u64) {
-        if self.setting("local.retention.ms").await != "2000"
+        if self.setting("remote.storage.enable").await != "true"
+            || self.setting("local.retention.ms").await != "2000"
             || self.setting("remote.log.copy.disable").await == "true"
         {
             return;
