@@ -143,7 +143,7 @@ pub struct Mirror {
     /// Those of [`COPIED_CONFIGS`] whose values on this cluster override the source's.
     pub overrides: Vec<String>,
     /// Whether it was adopted with a shorter retention than its source's that is no override, or
-    /// has deleted its remote tier.
+    /// has given up its own retention limits.
     pub had_shorter_retention: bool,
     /// When the source last raised `delete.retention.ms`, and the lower value, which applies to the
     /// tombstones from before.
@@ -197,9 +197,15 @@ impl Mirror {
         })
     }
 
-    /// Whether the mirror may keep records that the source has deleted.
-    pub fn has_own_retention(&self) -> bool {
-        RETENTION_CONFIGS.iter().any(|it| self.is_overridden(it))
+    /// Whether one of [`RETENTION_LIMITS`] does not follow the source.
+    pub fn has_own_limit(&self) -> bool {
+        RETENTION_LIMITS.iter().any(|it| self.is_overridden(it))
+    }
+
+    /// Whether the mirror may keep records that the source has deleted. `deletes` is whether its
+    /// `cleanup.policy` includes `delete`.
+    pub fn has_own_retention(&self, deletes: bool) -> bool {
+        self.has_own_limit() || self.is_overridden("cleanup.policy") && !deletes
     }
 }
 

@@ -166,8 +166,10 @@ bugs! {
     MirrorOwnConfigsChecked,
     /// A mirror with its own `cleanup.policy` applies retention limits that its source does not.
     MirrorAppliesUnusedRetention,
-    /// A mirror that has deleted its remote tier passes for complete.
-    MirrorRemoteTierNotMissed,
+    /// A mirror can delete its remote tier.
+    MirrorRemoteTierDeleted,
+    /// A mirror with one retention limit of its own also applies the outdated copy of the other.
+    MirrorAppliesCopiedLimit,
     /// A timestamp in the future delays the upload of its segment and of all later ones.
     FutureTimestampDelaysUpload,
     /// A quorum recovery forgets a resync that a replica has missed.

@@ -17,8 +17,8 @@ use storage::{AppendContext, AppendError, AppendOrigin, ReadError, ReadLimit};
 use crate::partitions::partition::Partition;
 use crate::partitions::partition::mirror::MirrorLeader;
 use crate::partitions::tiered;
-use crate::shard::Shard;
 use crate::shard::metrics::Count;
+use crate::shard::{Shard, settings};
 
 pub(super) const COMPACTION_CONFIGS: [&str; 3] =
     ["cleanup.policy", "min.compaction.lag.ms", "delete.retention.ms"];
@@ -40,6 +40,8 @@ const CONVERSION_STEP_BYTES: usize = 1 << 20;
 pub(super) enum CopyError {
     #[error("the source responded with {}: {}", .0.name(), .0.about())]
     Source(ErrorCode),
+    #[error(transparent)]
+    Request(#[from] client::ClientError),
     #[error("the source reported invalid offsets, leader epochs or configs")]
     InvalidResponse,
     #[error("the source sent an invalid batch after offset {0}: {1}")]
@@ -176,7 +178,6 @@ impl LedMirror {
         let (stored, end) = (image.links().partition(id), log.log_end_offset().get());
         let (mirror, is_adopted) =
             (image.links().mirror(id.topic), stored.is_some_and(|it| it.is_adopted));
-        let may_lack_records = is_adopted && mirror.is_some_and(|it| it.had_shorter_retention);
         LocalLog {
             end,
             is_empty: log.is_empty() && tiered::log_start(&self.shard, log) >= end,
@@ -186,8 +187,9 @@ impl LedMirror {
             epoch: self.partition.epoch(),
             stop: stored.and_then(|it| it.stop),
             is_adopted,
-            has_own_retention: mirror.is_some_and(metadata::links::Mirror::has_own_retention),
-            expired_below: may_lack_records.then(|| tiered::log_start(&self.shard, log)),
+            has_own_retention: mirror
+                .is_some_and(|it| it.has_own_retention(self.partition.config().cleanup.delete)),
+            expired_below: is_adopted.then(|| tiered::log_start(&self.shard, log)),
             raised_delete_retention: mirror
                 .filter(|it| !it.is_overridden("delete.retention.ms"))
                 .and_then(|it| it.raised_delete_retention),
@@ -259,18 +261,35 @@ impl LedMirror {
         }
     }
 
-    /// Compares the logs. `epoch_end` is the source's response for the mirror's last epoch.
+    /// The timestamp from which an adopted partition must have all of its source's records. Older
+    /// ones may have expired here first. `None` if they may have been deleted regardless of age.
+    pub(super) fn complete_since_ms(&self) -> Option<i64> {
+        let (image, id) = (self.shard.view.image(), self.partition.id.topic);
+        if image.links().mirror(id)?.had_shorter_retention {
+            return Some(0);
+        }
+        let config = settings::topic_config(&self.shard, &image, image.topic(id)?);
+        let age_ms = config.retention_ms.and_then(|it| i64::try_from(it).ok()).unwrap_or(i64::MAX);
+        (!config.cleanup.compact && config.retention_bytes.is_none())
+            .then(|| self.shard.world.wall_ms().saturating_sub(age_ms).max(0))
+    }
+
+    /// Compares the logs. `epoch_end` is the source's response for the mirror's last epoch, and
+    /// `required` its first offset since [`Self::complete_since_ms`].
     pub(super) async fn verify(
         &self,
         mut source: SourceLog,
         epoch_end: (i32, i64),
+        required: i64,
+        is_compacted: bool,
     ) -> Result<Option<MirrorEvent>, CopyError> {
         if source.start < 0 || source.start > source.end || source.end > SOURCE_OFFSET_MAX {
             return Err(CopyError::InvalidResponse);
         }
         let last = self.last_batch().await?;
         self.state.last_batch.update(|it| it.or(last));
-        let (local, log, config) = (self.local(), &self.partition.log, self.partition.config());
+        let (mut local, log, config) = (self.local(), &self.partition.log, self.partition.config());
+        local.expired_below = local.expired_below.filter(|it| *it > required);
         // A log in an old format has no epochs.
         let (epoch, end) = LeaderEpoch::new(epoch_end.0)
             .zip(Offset::new(epoch_end.1))
@@ -287,7 +306,7 @@ impl LedMirror {
         };
         let (image, id) = (self.shard.view.image(), self.partition.id);
         // The source's compaction may have dropped records in favor of those that it has lost.
-        let has_all_keys = !config.cleanup.compact || local.is_adopted;
+        let has_all_keys = !config.cleanup.compact && !is_compacted || local.is_adopted;
         let can_truncate = has_all_keys
             && shared > log.log_start_offset()
             && log.can_truncate_committed(shared)

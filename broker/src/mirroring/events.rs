@@ -52,7 +52,10 @@ async fn follow_log_start(shard: &Rc<Shard>, partition: Rc<Partition>) {
     let follows = {
         let (image, id) = (shard.view.image(), partition.id);
         image.links().partition(id).is_some_and(|it| !it.is_adopted && it.stop.is_none())
-            && image.links().mirror(id.topic).is_some_and(|it| !it.has_own_retention())
+            && image
+                .links()
+                .mirror(id.topic)
+                .is_some_and(|it| !it.has_own_retention(partition.config().cleanup.delete))
     };
     // Beyond the log's end, the copier decides between a restart and a stop.
     let source = mirror

@@ -14,7 +14,7 @@ use runtime::ShardId;
 use runtime::sync::Semaphore;
 use state_machines::mirror::SourceLog;
 
-use super::copy::{COMPACTION_CONFIGS, LedMirror};
+use super::copy::{COMPACTION_CONFIGS, CopyError, LedMirror};
 use super::{LinkContext, LinkError};
 use crate::partitions::partition::Partition;
 use crate::shard::Shard;
@@ -204,7 +204,19 @@ impl Fetcher {
                     has_id: !source.topic.id().is_zero(),
                 };
                 mirror.check_compaction(configs)?;
-                mirror.verify(log, epoch_ends[at]?).await
+                let lacks_records = mirror.local().expired_below > Some(log.start);
+                let required = match mirror.complete_since_ms().filter(|_| lacks_records) {
+                    None => i64::MAX,
+                    Some(0) => log.start,
+                    Some(since_ms) => {
+                        let found = connection.offsets(since_ms, [source].into_iter()).await;
+                        let (_, offset) = found?.pop().ok_or(CopyError::InvalidResponse)??;
+                        if offset < 0 { log.end } else { offset }
+                    }
+                };
+                let is_compacted =
+                    configs.get("cleanup.policy").is_some_and(|it| it.contains("compact"));
+                mirror.verify(log, epoch_ends[at]?, required, is_compacted).await
             };
             mirror.conclude(verified.await);
             self.context.shard.world.yield_if_needed().await;

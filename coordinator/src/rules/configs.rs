@@ -53,21 +53,15 @@ impl Draft<'_> {
         for operation in &alter.operations {
             change(&mut after, operation, &resource)?;
         }
-        let mirror = self.override_mirror_configs(&resource, alter, &before, &mut after);
+        let mirror = self.override_mirror_configs(&resource, alter, &before, &mut after)?;
         self.check_outcome(&resource, &before, &after)?;
         self.check_min_isr_change(&resource, &before, &after)?;
         if let Resource::Broker(broker) = resource {
             self.check_cordons(broker, &before, &after)?;
         }
-        let ends_tiering = super::tiering::ends_tiering(&before, &after);
-        if let Some(topic) = mirror.as_ref().and_then(|it| self.image.topic(it.0))
-            && ends_tiering
-        {
-            self.check_elected(topic)?;
-        }
         self.alter_tiering(&resource, &before, &after)?;
         if let Some((id, overrides)) = mirror {
-            self.alter_mirror(id, overrides, ends_tiering);
+            self.set_overrides(id, overrides);
         }
         for (key, value) in &mut after {
             *value = canonical(key_of(&resource, key), value);

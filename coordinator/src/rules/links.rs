@@ -22,6 +22,18 @@ const LINKS_MAX: usize = 32;
 
 type Obstacles = Vec<(String, String)>;
 
+/// The replicas of a tiered mirror may have deleted any uploaded record from their disks.
+fn check_remote_tier_kept(before: &ConfigMap, after: &ConfigMap) -> Result<(), CommandError> {
+    if ends_tiering(before, after) && !mutation::on(Bug::MirrorRemoteTierDeleted) {
+        return Err(CommandError::new(
+            ErrorCode::InvalidConfig,
+            "A mirror without its remote tier would lack records that its source keeps. Promote it \
+             first, or delete it and copy it again with 'corelog link resync'.",
+        ));
+    }
+    Ok(())
+}
+
 impl Draft<'_> {
     pub(super) fn add_link_record(&mut self, record: LinkRecord) {
         self.add_record(Record::Link(record));
@@ -184,9 +196,10 @@ impl Draft<'_> {
         mirror.source_id = source.id;
         let before = local.as_ref().map(|it| it.configs.clone()).unwrap_or_default();
         let mut configs = before.clone();
-        if let Some(topic) = local.as_ref().filter(|_| known.is_none()) {
-            configs.extend(self.keep_own_retention(topic, source, &mut mirror)?);
-        }
+        let adopted = local.as_ref().filter(|_| known.is_none());
+        let earlier = self.image.links().mirror(id).filter(|_| adopted.is_some());
+        let earlier = earlier.into_iter().flat_map(|it| &it.overrides);
+        mirror.overrides.extend(earlier.filter(|key| before.contains_key(*key)).cloned());
         let followed = mirror.followed_configs(&source.configs);
         configs.extend(followed.map(|(key, value)| (key.to_owned(), value.to_owned())));
         if known.is_none() {
@@ -197,6 +210,9 @@ impl Draft<'_> {
                     .into_iter()
                     .filter(|it| !is_compacted || !it.0.starts_with("remote.")),
             );
+        }
+        if let Some(topic) = adopted {
+            self.keep_own_retention(topic, &mut configs, &mut mirror)?;
         }
         let checked = self
             .check_config_map(configs.clone())
@@ -236,10 +252,8 @@ impl Draft<'_> {
                 assigned => assignments = assigned?,
             }
         }
-        // A source cannot end tiering, and a new default may have made `before` itself invalid.
-        if known.is_none() || mutation::on(Bug::MirrorOwnConfigsChecked) {
-            self.alter_tiering(&Resource::Topic(id), &before, &configs)?;
-            mirror.had_shorter_retention |= ends_tiering(&before, &configs);
+        if mutation::on(Bug::MirrorOwnConfigsChecked) {
+            self.check_tiering(&source.name, &before, &configs)?;
         }
 
         if local.is_none() {
@@ -281,40 +295,41 @@ impl Draft<'_> {
         self.create_partitions_in(epoch, id, first, assignments);
     }
 
-    /// An adoption must not delete records that this cluster was configured to keep. Adds the
-    /// overrides for that to `mirror`, and returns the values that they need.
+    /// An adoption must not delete records that this cluster was configured to keep. Changes the
+    /// new `configs` of `topic` accordingly, and adds the overrides for that to `mirror`.
     fn keep_own_retention(
         &self,
         topic: &Topic,
-        source: &SourceTopic,
+        configs: &mut ConfigMap,
         mirror: &mut Mirror,
-    ) -> Result<ConfigMap, CommandError> {
+    ) -> Result<(), CommandError> {
+        check_remote_tier_kept(&topic.configs, configs)?;
         let layers = self.controller.layers(&self.image);
         let [ours, theirs] =
-            [&topic.configs, &source.configs].map(|it| TopicConfig::resolve(&layers, Some(it)));
-        let limits = [
-            ("retention.ms", ours.retention_ms, theirs.retention_ms),
-            ("retention.bytes", ours.retention_bytes, theirs.retention_bytes),
-        ];
-        let earlier = self.image.links().mirror(topic.id).into_iter().flat_map(|it| &it.overrides);
-        mirror.overrides.extend(earlier.filter(|key| topic.configs.contains_key(*key)).cloned());
-        let mut longer = ConfigMap::new();
-        for (key, own, other) in limits.into_iter().filter(|_| ours.cleanup.delete) {
-            mirror.had_shorter_retention |=
-                own.unwrap_or(u64::MAX) < other.unwrap_or(u64::MAX) && !mirror.is_overridden(key);
-            if own.unwrap_or(u64::MAX) > other.unwrap_or(u64::MAX) {
-                longer.insert(key.to_owned(), own.map_or_else(|| "-1".into(), |it| it.to_string()));
-            }
-        }
-        mirror.overrides.extend(longer.keys().cloned());
-        mirror.overrides.sort();
-        mirror.overrides.dedup();
-        if ours.cleanup != theirs.cleanup && !mirror.is_overridden("cleanup.policy") {
+            [&topic.configs, &*configs].map(|it| TopicConfig::resolve(&layers, Some(it)));
+        if ours.cleanup != theirs.cleanup {
             return Err(invalid(
                 "It has another cleanup.policy here; make them equal, and adopt it again.",
             ));
         }
-        Ok(longer)
+        let [own_ms, own_bytes, other_ms, other_bytes] =
+            [ours.retention_ms, ours.retention_bytes, theirs.retention_ms, theirs.retention_bytes]
+                .map(|it| it.unwrap_or(u64::MAX));
+        // A mirror with a limit of its own applies no copied one, so the other becomes its own too.
+        let keeps_more = own_ms > other_ms || own_bytes > other_bytes;
+        let limits =
+            [("retention.ms", own_ms, other_ms), ("retention.bytes", own_bytes, other_bytes)];
+        for (key, own, other) in limits.into_iter().filter(|_| ours.cleanup.delete) {
+            mirror.had_shorter_retention |= own < other && !mirror.is_overridden(key);
+            if keeps_more && (own > other || other < u64::MAX) {
+                let longer = i64::try_from(own.max(other)).unwrap_or(-1);
+                configs.insert(key.to_owned(), longer.to_string());
+                mirror.overrides.push(key.to_owned());
+            }
+        }
+        mirror.overrides.sort();
+        mirror.overrides.dedup();
+        Ok(())
     }
 
     /// The configs of a mirror that cannot have the `rejected` ones. After a promotion, its `own`
@@ -447,9 +462,10 @@ impl Draft<'_> {
         alter: &AlterConfigs,
         before: &ConfigMap,
         after: &mut ConfigMap,
-    ) -> Option<(TopicId, Vec<String>)> {
-        let Resource::Topic(id) = *resource else { return None };
-        let known = self.image.links().read_only(id)?;
+    ) -> Result<Option<(TopicId, Vec<String>)>, CommandError> {
+        let Resource::Topic(id) = *resource else { return Ok(None) };
+        let Some(known) = self.image.links().read_only(id) else { return Ok(None) };
+        check_remote_tier_kept(before, after)?;
         let mut overrides = Vec::new();
         for key in COPIED_CONFIGS {
             let is_named = !alter.replace
@@ -469,15 +485,19 @@ impl Draft<'_> {
                 RETENTION_LIMITS.iter().filter(|key| overrides.iter().all(|it| it != *key));
             after.extend(copied.map(|key| ((*key).to_owned(), "-1".to_owned())));
         }
-        Some((id, overrides))
+        let is_own = |key: &&str| overrides.iter().any(|it| it == key);
+        if known.has_own_limit() && !RETENTION_LIMITS.iter().any(is_own) {
+            self.image.topic(id).into_iter().try_for_each(|it| self.check_elected(it))?;
+        }
+        Ok(Some((id, overrides)))
     }
 
-    /// Stores the `overrides` of a mirror. If its remote tier is deleted, it may lack records that
-    /// its source keeps, so its partitions are compared with the source's as after an adoption.
-    pub(super) fn alter_mirror(&mut self, id: TopicId, overrides: Vec<String>, ends_tiering: bool) {
+    /// Stores the `overrides` of a mirror. If it gives up its own retention limits, it may lack
+    /// records that its source keeps, so the logs are compared as after an adoption.
+    pub(super) fn set_overrides(&mut self, id: TopicId, overrides: Vec<String>) {
         let Some(known) = self.image.links().read_only(id).cloned() else { return };
         let mut mirror = Mirror { overrides, ..known.clone() };
-        if ends_tiering && !mutation::on(Bug::MirrorRemoteTierNotMissed) {
+        if known.has_own_limit() && !mirror.has_own_limit() {
             mirror.had_shorter_retention = true;
             self.compare_again(id);
         }

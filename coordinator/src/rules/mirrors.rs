@@ -269,8 +269,12 @@ impl Draft<'_> {
         }
         let is_ready = |topic: &Rc<Topic>| {
             before.links().mirror(topic.id).is_some_and(|it| it.state == MirrorState::Promoting)
-                && ids(topic)
-                    .all(|(id, _)| before.links().partition(id).is_some_and(|it| it.stop.is_none()))
+                && ids(topic).all(|(id, _)| {
+                    before
+                        .links()
+                        .partition(id)
+                        .is_some_and(|it| it.stop.is_none() && !it.is_adopted)
+                })
         };
         let count: usize = topics.iter().map(|it| it.partitions.len()).sum();
         if state == (MirrorState::Promoted { is_forced: false })

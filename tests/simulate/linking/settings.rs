@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use client::{ConfigChange, Producer, Record};
 use futures_lite::future::zip;
-use inspect::links::LinkAction;
 use inspect::tiering::TieringQuery;
 use runtime::World;
 use runtime::sim::{Sim, SimObjects};
@@ -34,7 +33,7 @@ const OF_SOURCE: [Settings; 5] = [
     &[("cleanup.policy", "compact,delete")],
     &[("cleanup.policy", "delete")],
 ];
-const OF_MIRROR: [Settings; 6] = [
+const OF_MIRROR: [Settings; 7] = [
     &[("remote.storage.enable", "true")],
     &[("remote.storage.enable", "true"), ("local.retention.ms", "2000")],
     &[
@@ -49,6 +48,7 @@ const OF_MIRROR: [Settings; 6] = [
     ],
     &[("remote.storage.enable", "false"), ("remote.log.delete.on.disable", "true")],
     &[("cleanup.policy", "delete")],
+    &[("retention.bytes", "1000000000000")],
 ];
 
 pub(crate) async fn simulate(sim: Sim, world: World) -> Totals {
@@ -61,14 +61,14 @@ pub(crate) async fn simulate(sim: Sim, world: World) -> Totals {
     mirror.until_caught_up().await;
 
     let draw = |below: usize| (world.random() % below as u64) as usize;
-    let (mut written, mut partitions, mut down) = (0, 1, None);
+    let (mut written, mut partitions, mut down, mut is_paused) = (0, 1, None, false);
     if draw(3) > 0 {
         mirror.try_to_set(OF_MIRROR[draw(2)]).await;
     }
     for _ in 0..2 + draw(7) {
         source.write_keyed(written, if draw(12) == 0 { AHEAD_MS } else { 0 }).await;
         written += 1;
-        match draw(7) {
+        match draw(8) {
             0 | 1 => source.try_to_set(OF_SOURCE[draw(OF_SOURCE.len())]).await,
             2 | 3 => mirror.try_to_set(OF_MIRROR[draw(OF_MIRROR.len())]).await,
             4 => {
@@ -83,6 +83,10 @@ pub(crate) async fn simulate(sim: Sim, world: World) -> Totals {
                 let outcome = world.timeout(2 * SECOND, altered).await;
                 tracing::info!(?outcome, "default change");
             }
+            6 => {
+                is_paused = true;
+                mirror.set_paused(true).await;
+            }
             _ => match down.take() {
                 Some(broker) => mirror.machines.start(broker),
                 None => sim.end_process(down.insert(mirror.nodes[1 + draw(3)]).machine()),
@@ -91,11 +95,9 @@ pub(crate) async fn simulate(sim: Sim, world: World) -> Totals {
         source.pause_randomly(4_000).await;
     }
     world.sleep(RETENTION + 10 * SECOND).await;
-    // A mirror that has deleted its remote tier stops.
-    let status = mirror.until("a status", |_| true).await;
-    if status.topics.iter().flat_map(|it| &it.partitions).any(|it| it.state.is_stopped()) {
-        mirror.alter(LinkAction::Resync(vec![TOPIC.into()])).await;
-        mirror.until_caught_up().await;
+    if is_paused {
+        mirror.set_paused(false).await;
+        world.sleep(40 * SECOND).await;
     }
     mirror.promote(true).await;
     down.into_iter().for_each(|it| mirror.machines.start(it));

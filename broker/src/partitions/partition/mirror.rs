@@ -31,9 +31,12 @@ pub(crate) fn mirror_config(
     mirror: &Mirror,
     is_paused: bool,
 ) -> TopicConfig {
-    if !mirror.has_own_retention() {
-        (config.retention_ms, config.retention_bytes) = (None, None);
-    }
+    let applies = |key| {
+        mirror.is_overridden(key)
+            || mirror.has_own_limit() && mutation::on(Bug::MirrorAppliesCopiedLimit)
+    };
+    config.retention_ms = config.retention_ms.filter(|_| applies("retention.ms"));
+    config.retention_bytes = config.retention_bytes.filter(|_| applies("retention.bytes"));
     if !mirror.is_overridden("cleanup.policy") {
         config.compaction_delay_ms = COMPACTION_DELAY_MS;
     }

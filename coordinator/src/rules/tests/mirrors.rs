@@ -46,7 +46,7 @@ impl Cluster {
             configs: others.iter().chain(configs).map(|it| (it.0.into(), it.1.into())).collect(),
         };
         let revision = self.image.links().all()["l"].revision;
-        let command = LinkCommand::Mirror { revision, topics: vec![source], adopt: false };
+        let command = LinkCommand::Mirror { revision, topics: vec![source], adopt: true };
         self.run(Command::Link("l".into(), command)) == Reply::Link(Ok(Vec::new()))
     }
 
@@ -87,6 +87,31 @@ fn a_mirror_that_rejects_configs_compacts_no_more_than_its_source() {
     assert!(!cluster.copy(1, &[lag, (RETENTION, "120000")]));
     let found = [POLICY, RETENTION].map(|it| cluster.topic_override("t", it));
     assert_eq!(found, [Some("delete"), Some("120000")]);
+}
+
+#[test]
+fn a_mirror_keeps_its_remote_tier() {
+    let mut cluster = Cluster::mirroring(&[]);
+    cluster.configure(topic("t"), &[TIERED, ("remote.log.delete.on.disable", "true")]);
+    let outcome = cluster.alter(topic("t"), &[(OperationKind::Delete, TIERED.0, None)]);
+    assert_eq!(expect_error(outcome).0, ErrorCode::InvalidConfig);
+}
+
+#[test]
+fn the_configs_of_a_link_do_not_shorten_the_retention_of_an_adopted_topic() {
+    let mut cluster = Cluster::mirroring(&[(RETENTION, "-1")]);
+    let state = MirrorState::Promoted { is_forced: true };
+    let link = Link::clone(&cluster.image.links().all()["l"]);
+    let configs = [(RETENTION.to_owned(), "1000".to_owned())].into();
+    for command in [
+        LinkCommand::SetState { topics: Vec::new(), state, partitions: 0 },
+        LinkCommand::Delete,
+        LinkCommand::Create(Box::new(Link { configs, ..link })),
+    ] {
+        assert_eq!(cluster.run(Command::Link("l".into(), command)), Reply::Link(Ok(Vec::new())));
+    }
+    assert!(cluster.copy(1, &[(RETENTION, "-1")]));
+    assert_eq!(cluster.topic_override("t", RETENTION), Some("-1"));
 }
 
 #[test]
