@@ -142,8 +142,7 @@ pub struct Mirror {
     pub since_ms: i64,
     /// Those of [`COPIED_CONFIGS`] whose values on this cluster override the source's.
     pub overrides: Vec<String>,
-    /// Whether it was adopted with a shorter retention than its source's that is no override, or
-    /// has given up its own retention limits.
+    /// Whether it was adopted with a shorter retention than its source's that is no override.
     pub had_shorter_retention: bool,
     /// When the source last raised `delete.retention.ms`, and the lower value, which applies to the
     /// tombstones from before.
@@ -296,7 +295,7 @@ pub enum Stop {
     Overtaken,
     /// The source may have removed tombstones or markers that were not copied.
     Stale,
-    /// The partition has deleted old records that the source keeps.
+    /// An adopted partition has deleted old records that the source keeps.
     Incomplete,
 }
 

@@ -36,7 +36,7 @@ pub struct LocalLog {
     pub is_adopted: bool,
     /// Whether it keeps records that the source has deleted.
     pub has_own_retention: bool,
-    /// Its log start offset, if it may have deleted records that the source keeps.
+    /// Its log start offset, if it was adopted and may have deleted records that the source keeps.
     pub expired_below: Option<i64>,
     /// See [`metadata::links::Mirror::raised_delete_retention`].
     pub raised_delete_retention: Option<(i64, i64)>,

@@ -53,16 +53,14 @@ impl Draft<'_> {
         for operation in &alter.operations {
             change(&mut after, operation, &resource)?;
         }
-        let mirror = self.override_mirror_configs(&resource, alter, &before, &mut after)?;
+        let overrides = self.override_mirror_configs(&resource, alter, &before, &mut after)?;
         self.check_outcome(&resource, &before, &after)?;
         self.check_min_isr_change(&resource, &before, &after)?;
         if let Resource::Broker(broker) = resource {
             self.check_cordons(broker, &before, &after)?;
         }
         self.alter_tiering(&resource, &before, &after)?;
-        if let Some((id, overrides)) = mirror {
-            self.set_overrides(id, overrides);
-        }
+        overrides.into_iter().for_each(|it| self.add_link_record(it));
         for (key, value) in &mut after {
             *value = canonical(key_of(&resource, key), value);
         }

@@ -312,18 +312,15 @@ impl Draft<'_> {
                 "It has another cleanup.policy here; make them equal, and adopt it again.",
             ));
         }
-        let [own_ms, own_bytes, other_ms, other_bytes] =
-            [ours.retention_ms, ours.retention_bytes, theirs.retention_ms, theirs.retention_bytes]
-                .map(|it| it.unwrap_or(u64::MAX));
-        // A mirror with a limit of its own applies no copied one, so the other becomes its own too.
-        let keeps_more = own_ms > other_ms || own_bytes > other_bytes;
-        let limits =
-            [("retention.ms", own_ms, other_ms), ("retention.bytes", own_bytes, other_bytes)];
+        let limits = [
+            ("retention.ms", ours.retention_ms, theirs.retention_ms),
+            ("retention.bytes", ours.retention_bytes, theirs.retention_bytes),
+        ];
         for (key, own, other) in limits.into_iter().filter(|_| ours.cleanup.delete) {
+            let [own, other] = [own, other].map(|it| it.unwrap_or(u64::MAX));
             mirror.had_shorter_retention |= own < other && !mirror.is_overridden(key);
-            if keeps_more && (own > other || other < u64::MAX) {
-                let longer = i64::try_from(own.max(other)).unwrap_or(-1);
-                configs.insert(key.to_owned(), longer.to_string());
+            if own > other {
+                configs.insert(key.to_owned(), i64::try_from(own).unwrap_or(-1).to_string());
                 mirror.overrides.push(key.to_owned());
             }
         }
@@ -453,16 +450,16 @@ impl Draft<'_> {
         }
     }
 
-    /// Completes `after` for a read-only mirror, and returns its overrides. A config that is set
-    /// no longer follows the source. One that is removed follows it again, and keeps its value
-    /// until then, because the default might delete records.
+    /// Completes `after` for a read-only mirror, and returns the change of its overrides. A config
+    /// that is set no longer follows the source. One that is removed follows it again, and until
+    /// then gets no default, which might delete records.
     pub(super) fn override_mirror_configs(
         &self,
         resource: &Resource,
         alter: &AlterConfigs,
         before: &ConfigMap,
         after: &mut ConfigMap,
-    ) -> Result<Option<(TopicId, Vec<String>)>, CommandError> {
+    ) -> Result<Option<LinkRecord>, CommandError> {
         let Resource::Topic(id) = *resource else { return Ok(None) };
         let Some(known) = self.image.links().read_only(id) else { return Ok(None) };
         check_remote_tier_kept(before, after)?;
@@ -479,31 +476,15 @@ impl Draft<'_> {
                 overrides.push(key.to_owned());
             }
         }
-        // The copied limits were not in effect. The link copies them again if the source uses them.
-        if !deletes(before) && deletes(after) {
-            let copied =
-                RETENTION_LIMITS.iter().filter(|key| overrides.iter().all(|it| it != *key));
-            after.extend(copied.map(|key| ((*key).to_owned(), "-1".to_owned())));
+        // The source may not use these limits, and a promotion may come before they are copied.
+        let begins_deleting = !deletes(before) && deletes(after);
+        for key in RETENTION_LIMITS.into_iter().filter(|key| overrides.iter().all(|it| it != key)) {
+            if begins_deleting || known.is_overridden(key) {
+                after.insert(key.to_owned(), "-1".to_owned());
+            }
         }
-        let is_own = |key: &&str| overrides.iter().any(|it| it == key);
-        if known.has_own_limit() && !RETENTION_LIMITS.iter().any(is_own) {
-            self.image.topic(id).into_iter().try_for_each(|it| self.check_elected(it))?;
-        }
-        Ok(Some((id, overrides)))
-    }
-
-    /// Stores the `overrides` of a mirror. If it gives up its own retention limits, it may lack
-    /// records that its source keeps, so the logs are compared as after an adoption.
-    pub(super) fn set_overrides(&mut self, id: TopicId, overrides: Vec<String>) {
-        let Some(known) = self.image.links().read_only(id).cloned() else { return };
-        let mut mirror = Mirror { overrides, ..known.clone() };
-        if known.has_own_limit() && !mirror.has_own_limit() {
-            mirror.had_shorter_retention = true;
-            self.compare_again(id);
-        }
-        if mirror != known {
-            self.add_link_record(LinkRecord::Mirror(id, mirror));
-        }
+        let changed = (overrides != known.overrides).then(|| Mirror { overrides, ..known.clone() });
+        Ok(changed.map(|it| LinkRecord::Mirror(id, it)))
     }
 
     fn change_copied_acls(&mut self, name: &str, changes: Vec<(Acl, bool)>) -> Obstacles {

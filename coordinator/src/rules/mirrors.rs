@@ -87,16 +87,6 @@ impl Draft<'_> {
         }
     }
 
-    /// Makes the leaders of a mirror compare their logs with the source's as after an adoption.
-    pub(super) fn compare_again(&mut self, topic: TopicId) {
-        let Some(topic) = self.image.topic(topic).cloned() else { return };
-        for (id, partition) in ids(&topic) {
-            let mut state = self.mirror_partition(id);
-            (state.is_adopted, state.progress.caught_up_end) = (true, None);
-            self.set_mirror_partition(id, state, next(partition.leader_epoch));
-        }
-    }
-
     /// Makes the partitions that a recovery adds to a mirror part of it. Their records are compared
     /// with the source's as after an adoption.
     pub(super) fn restore_mirror_partitions(
@@ -269,12 +259,8 @@ impl Draft<'_> {
         }
         let is_ready = |topic: &Rc<Topic>| {
             before.links().mirror(topic.id).is_some_and(|it| it.state == MirrorState::Promoting)
-                && ids(topic).all(|(id, _)| {
-                    before
-                        .links()
-                        .partition(id)
-                        .is_some_and(|it| it.stop.is_none() && !it.is_adopted)
-                })
+                && ids(topic)
+                    .all(|(id, _)| before.links().partition(id).is_some_and(|it| it.stop.is_none()))
         };
         let count: usize = topics.iter().map(|it| it.partitions.len()).sum();
         if state == (MirrorState::Promoted { is_forced: false })

@@ -489,21 +489,6 @@ fn a_failback_copies_again_what_was_deleted_before_it_expired() {
 }
 
 #[test]
-fn a_mirror_that_gives_up_a_shorter_retention_stops_until_it_is_copied_again() {
-    play(&[("segment.ms", "500")], async |old, new| {
-        new.set("retention.ms", "20000").await;
-        new.world.sleep(15 * SECOND).await;
-        old.write(10..15).await;
-        new.world.sleep(10 * SECOND).await;
-        let reset = [ConfigChange::Reset("retention.ms".into())];
-        new.admin.alter_configs("t", &reset).await.unwrap();
-        new.until("a stop", |it| it.state == PartitionState::Incomplete).await;
-        new.alter(LinkAction::Resync(vec!["t".into()])).await;
-        new.check_equal(old).await;
-    });
-}
-
-#[test]
 fn a_compacted_mirror_has_no_end_offset_during_its_promotion() {
     play(&[("cleanup.policy", "compact")], async |_, new| {
         new.alter(LinkAction::BeginPromotion(Vec::new())).await;

@@ -90,6 +90,16 @@ fn a_mirror_that_rejects_configs_compacts_no_more_than_its_source() {
 }
 
 #[test]
+fn a_limit_that_is_reset_deletes_nothing_until_it_is_copied_again() {
+    let mut cluster = Cluster::mirroring(&[]);
+    cluster.configure(topic("t"), &[(RETENTION, "1000")]);
+    cluster.alter(topic("t"), &[(OperationKind::Delete, RETENTION, None)]).unwrap();
+    assert_eq!(cluster.topic_override("t", RETENTION), Some("-1"));
+    assert!(cluster.copy(1, &[]));
+    assert_eq!(cluster.topic_override("t", RETENTION), Some("60000"));
+}
+
+#[test]
 fn a_mirror_keeps_its_remote_tier() {
     let mut cluster = Cluster::mirroring(&[]);
     cluster.configure(topic("t"), &[TIERED, ("remote.log.delete.on.disable", "true")]);
