@@ -1,6 +1,7 @@
 """A broker with the Iceberg service, for tests/iceberg/run and bench/scripts/iceberg."""
 
 import contextlib
+import fnmatch
 import io
 import json
 import os
@@ -146,8 +147,10 @@ class Rig(contextlib.ExitStack):
         manifests = {it.manifest_path: it for snapshot in loaded.snapshots() for it in snapshot.manifests(loaded.io)}
         needed = [loaded.metadata_location, "version-hint.text", *manifests, *(it.manifest_list for it in loaded.snapshots()),
                   *(it.data_file.file_path for manifest in manifests.values() for it in manifest.fetch_manifest_entry(loaded.io))]
-        stored = (self.store.root / "iceberg" / os.path.basename(loaded.location())).rglob("*-*.*")
-        return {it.name for it in stored}, set(map(os.path.basename, needed))
+        # MinIO stores an object as a directory. Unlike rglob, walk skips one that is being deleted.
+        walked = os.walk(self.store.root / "iceberg" / os.path.basename(loaded.location()))
+        stored = {name for _, directories, files in walked for name in fnmatch.filter(directories + files, "*-*.*")}
+        return stored, set(map(os.path.basename, needed))
 
     def await_sweep(self, table):
         until("only the needed files are left", lambda: set.__eq__(*self.files(table)))
