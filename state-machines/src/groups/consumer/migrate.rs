@@ -31,14 +31,16 @@ impl ConsumerGroup {
         (group.dirty.group, group.dirty.target) = (true, true);
         let mut previous = (Vec::<Rc<str>>::new(), TopicNames::default());
         for migrated in migrating.members {
-            let metadata = migrated.protocols.first().map(|(_, metadata)| metadata)?;
+            let (assignor, metadata) = migrated.protocols.first()?;
             let (version, subscription) = ConsumerProtocolSubscription::read(metadata).ok()?;
             let mut held = match migrated.assignment.as_ref() {
                 // The member has never had an assignment.
                 [] => Default::default(),
                 assignment => {
                     let assignment = ConsumerProtocolAssignment::read(assignment).ok()?;
-                    if assignment.user_data.is_some_and(|it| !it.is_empty()) {
+                    // librdkafka adds user data for this assignor, which works without it.
+                    let is_needed = &**assignor != "cooperative-sticky";
+                    if is_needed && assignment.user_data.is_some_and(|it| !it.is_empty()) {
                         return None;
                     }
                     resolve_partitions(&assignment.assigned_partitions, topics)
