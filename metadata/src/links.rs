@@ -28,7 +28,7 @@ pub const SCHEMAS_TOPIC: &str = "_schemas";
 pub const STORED_OVERRIDES: &str = "link.overrides";
 /// The configs that determine which records a topic keeps.
 pub const RETENTION_CONFIGS: [&str; 3] = ["cleanup.policy", "retention.ms", "retention.bytes"];
-/// Those of [`RETENTION_CONFIGS`] that have an effect only if the topic [`deletes`].
+/// The age and size limits. They apply only if `cleanup.policy` includes `delete`.
 pub const RETENTION_LIMITS: [&str; 2] = ["retention.ms", "retention.bytes"];
 /// The topic configs whose effective values follow the source.
 pub const COPIED_CONFIGS: [&str; 16] = [
@@ -142,7 +142,8 @@ pub struct Mirror {
     pub since_ms: i64,
     /// Those of [`COPIED_CONFIGS`] whose values on this cluster override the source's.
     pub overrides: Vec<String>,
-    /// Whether it was adopted with a shorter retention than its source's that is no override.
+    /// Whether its retention was shorter than its source's when it was adopted. Limits that are
+    /// overridden on this cluster do not count.
     pub had_shorter_retention: bool,
     /// When the source last raised `delete.retention.ms`, and the lower value, which applies to the
     /// tombstones from before.
@@ -196,7 +197,7 @@ impl Mirror {
         })
     }
 
-    /// Whether one of [`RETENTION_LIMITS`] does not follow the source.
+    /// Whether `retention.ms` or `retention.bytes` is overridden on this cluster.
     pub fn has_own_limit(&self) -> bool {
         RETENTION_LIMITS.iter().any(|it| self.is_overridden(it))
     }

@@ -162,7 +162,7 @@ bugs! {
     MirrorRetentionNotExtended,
     /// A mirror copies no configs while it cannot create a new partition.
     MirrorConfigsAwaitPartition,
-    /// A mirror copies nothing if a new default has made its own configs invalid.
+    /// A mirror gets no configs or partitions once a cluster default makes its configs invalid.
     MirrorOwnConfigsChecked,
     /// A mirror with its own `cleanup.policy` applies retention limits that its source does not.
     MirrorAppliesUnusedRetention,

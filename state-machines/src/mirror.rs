@@ -36,7 +36,8 @@ pub struct LocalLog {
     pub is_adopted: bool,
     /// Whether it keeps records that the source has deleted.
     pub has_own_retention: bool,
-    /// Its log start offset, if it was adopted and may have deleted records that the source keeps.
+    /// The log start offset of an adopted partition. If it is above the source's, the partition
+    /// stops as incomplete. `None` skips that check.
     pub expired_below: Option<i64>,
     /// See [`metadata::links::Mirror::raised_delete_retention`].
     pub raised_delete_retention: Option<(i64, i64)>,

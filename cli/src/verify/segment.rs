@@ -369,7 +369,7 @@ impl SegmentScan<'_> {
         };
         let here = (self.path, position);
         let crc = crc32c::crc32c(&bytes[21..]);
-        // Offsets that are damaged must not hide the batches after them.
+        // With a corrupt offset as the next expected one, all later batches would seem missing.
         if header.base >= self.segment.end || !(header.base..=self.segment.end).contains(&after) {
             report.add_finding(self.path, position, "the batch's offsets are outside its segment");
             self.in_hole = true;

@@ -476,7 +476,8 @@ impl Draft<'_> {
                 overrides.push(key.to_owned());
             }
         }
-        // The source may not use these limits, and a promotion may come before they are copied.
+        // Until the link copies the source's limits again, the old values must not delete records
+        // if the mirror is promoted.
         let begins_deleting = !deletes(before) && deletes(after);
         for key in RETENTION_LIMITS.into_iter().filter(|key| overrides.iter().all(|it| it != key)) {
             if begins_deleting || known.is_overridden(key) {
