@@ -4,6 +4,7 @@ mod group_offsets;
 mod recovery;
 mod replicas;
 mod share_groups;
+mod sources;
 
 use std::ops::Range;
 

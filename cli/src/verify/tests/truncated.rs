@@ -6,7 +6,8 @@ use protocol::batch::compress::Compression;
 use protocol::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use runtime::{ShardId, World};
 use storage::{
-    AppendContext, AppendOrigin, DataDir, DirectoryOwner, Log, LogConfig, Store, StoreConfig,
+    AppendContext, AppendOrigin, DataDir, DirectoryOwner, Log, LogConfig, ReadLimit, Store,
+    StoreConfig,
 };
 
 use super::super::check;
@@ -103,4 +104,40 @@ fn truncation_inside_the_batch_of_the_log_start_offset_empties_the_log() {
     });
     ended.unwrap();
     assert_eq!(check(dir.path()).unwrap().findings, []);
+}
+
+#[test]
+fn offsets_that_a_read_has_marked_as_lost_are_listed() {
+    let dir = tempfile::tempdir_in(std::env::current_dir().unwrap()).unwrap();
+    let config = StoreConfig::new(dir.path(), ShardId(0));
+    let id =
+        TopicPartition { topic: TopicId::new([7; 16]), index: PartitionIndex::new(0).unwrap() };
+    let written = runtime::block_on(async |world| {
+        let store = open(&world, &config).await;
+        let settings = LogConfig { retention_ms: -1, ..LogConfig::default() };
+        let log = store.create(id, settings, LeaderEpoch::ZERO).await.unwrap();
+        copy(&log, 0, 20, 0);
+        store.durable(log.last_ticket()).await.unwrap();
+        store.flush().await.unwrap();
+        store.close().await.unwrap();
+    });
+    written.unwrap();
+    let topic = uuid::Uuid::from_bytes([7; 16]);
+    let segment = dir.path().join(format!("topics/{topic}/0/{:020}.log", 0));
+    let mut bytes = std::fs::read(&segment).unwrap();
+    bytes[100] ^= 1;
+    std::fs::write(segment, bytes).unwrap();
+    assert_eq!(check(dir.path()).unwrap().notes, Vec::<String>::new());
+    let read = runtime::block_on(async |world| {
+        let store = open(&world, &config).await;
+        let log = store.log(id).unwrap();
+        let limit = ReadLimit { max_bytes: 1, end: Offset::MAX, at_least_one: true };
+        assert!(log.read(Offset::ZERO, limit).await.is_err());
+        let lost = log.lost_ranges();
+        store.close().await.unwrap();
+        lost
+    });
+    let (lost, notes) = (read.unwrap(), check(dir.path()).unwrap().notes);
+    let expected = format!("offsets 0..{} are marked as lost", lost[0].end);
+    assert!(notes.iter().any(|it| it.ends_with(&expected)), "{notes:?}");
 }
