@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use client::{Peer, PeerConfig};
 use futures_lite::future::or;
+use protocol::mutation::{self, Bug};
 use protocol::native::Frame;
 use protocol::native::quorum::CoordinatorIdentity;
 use runtime::sync::Gate;
@@ -193,6 +194,9 @@ impl Link {
         while peer.is_alive() {
             let cluster_id = me.cluster_id.borrow().clone();
             let own = me.identity(&cluster_id);
+            if mutation::on(Bug::SlowCoordinatorLinkClosed) {
+                self.entry_bytes.take();
+            }
             let sending = Duration::from_millis(self.entry_bytes.take() * 1_000 / RATE_MIN);
             let timeout = (CONNECT_TIMEOUT + sending).min(IDENTIFY_TIMEOUT_MAX);
             let call = peer.call(timeout, Vec::new(), |id, to| own.encode(id, to));

@@ -172,6 +172,16 @@ bugs! {
     MirrorAppliesCopiedLimit,
     /// A timestamp in the future delays the upload of its segment and of all later ones.
     FutureTimestampDelaysUpload,
+    /// An adopted topic is not checked for records that were deleted before they had expired.
+    MirrorAdoptedIncomplete,
+    /// The settings of a link shorten the retention of a topic that it adopts.
+    MirrorAdoptionShortensRetention,
+    /// A forced promotion applies a retention limit that was reset on the mirror.
+    MirrorAppliesResetLimit,
+    /// A partition can be added before its topic's first elections after a quorum recovery.
+    PartitionAddedBeforeElections,
+    /// A coordinator closes a connection that takes more than a second to send a Raft entry.
+    SlowCoordinatorLinkClosed,
     /// A quorum recovery forgets a resync that a replica has missed.
     StandbyResyncLost,
     /// The writer of an Iceberg table commits although the table's entry has changed.

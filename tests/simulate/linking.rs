@@ -23,6 +23,7 @@ use crate::load::{connect_to, create_topic};
 use crate::machines::{ClusterNode, KAFKA, Machines};
 use crate::{Totals, replicas};
 
+pub(crate) mod failback;
 pub(crate) mod outages;
 pub(crate) mod settings;
 pub(crate) mod standby;
@@ -67,6 +68,10 @@ impl Site {
     ) -> Self {
         let mut machines = Machines::new(sim, 1 + usize::from(world.random().is_multiple_of(3)));
         machines.objects = objects;
+        Self::on(machines, world, number).await
+    }
+
+    pub(crate) async fn on(mut machines: Machines, world: &World, number: u8) -> Self {
         machines.only_coordinator = Some(number);
         machines.settings = vec![
             ("offsets.topic.num.partitions", 3),
@@ -101,9 +106,15 @@ impl Site {
     }
 
     async fn link_to(&self, source: &Self) {
+        self.link_with(source, &[]).await;
+    }
+
+    /// Creates a link that sets `configs` on its mirrors.
+    async fn link_with(&self, source: &Self, configs: &[(&str, &str)]) {
         let source =
             Some(SourceAccess { bootstrap: source.bootstrap.clone(), ..Default::default() });
-        let configs = [("min.insync.replicas".to_owned(), Some("2".to_owned()))].into();
+        let configs = [("min.insync.replicas", "2")].iter().chain(configs);
+        let configs = configs.map(|&(key, value)| (key.into(), Some(value.into()))).collect();
         let settings = Box::new(LinkSettings {
             source,
             topics: Some(".*".into()),

@@ -36,6 +36,7 @@ mod mix;
 mod operator;
 #[cfg(test)]
 mod outages;
+mod recovery;
 mod replicas;
 mod schedule;
 mod script;
@@ -99,8 +100,10 @@ struct Options {
     /// "disaster", run only the schedules that lose and recover whole clusters. With "linking", run
     /// only those with two linked clusters, with "standby", those in which one of the two loses its
     /// metadata, with "mirror-outages", those in which a compacted mirror's brokers go down, with
-    /// "mirror-settings", those that change the settings of a mirror and its source, and with
-    /// "iceberg", those with Iceberg tables.
+    /// "mirror-settings", those that change the settings of a mirror and its source, with
+    /// "mirror-failback", those that adopt a topic after deletions on both sides, with
+    /// "gradual-recovery", those in which brokers and disks return one by one after a quorum
+    /// recovery, and with "iceberg", those with Iceberg tables.
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     only: String,
     /// Instead of schedules, send this fixed request script to one broker, for instruction counting
@@ -162,6 +165,8 @@ fn main() -> ExitCode {
         linking::standby::STANDBY,
         linking::outages::OUTAGES,
         linking::settings::SETTINGS,
+        linking::failback::FAILBACK,
+        recovery::NAME,
         tables::NAME,
     ]);
     if !names.into_iter().any(|name| name.contains(&options.only)) {

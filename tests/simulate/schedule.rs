@@ -24,7 +24,8 @@ use crate::mix::{Mix, pick};
 use crate::tokens::TokenUser;
 use crate::witness::Witness;
 use crate::{
-    HERE, Totals, balancing, directories, disaster, linking, operator, tables, tiering, verify,
+    HERE, Totals, balancing, directories, disaster, linking, operator, recovery, tables, tiering,
+    verify,
 };
 
 /// Virtual time within which every partition must accept records again after healing.
@@ -48,6 +49,12 @@ pub(crate) fn run(seed: u64, only: &str) -> Totals {
     if only == linking::settings::SETTINGS {
         return Totals { schedules: 1, ..play(seed, linking::settings::simulate) };
     }
+    if only == linking::failback::FAILBACK {
+        return Totals { schedules: 1, ..play(seed, linking::failback::simulate) };
+    }
+    if only == recovery::NAME {
+        return Totals { schedules: 1, ..play(seed, recovery::simulate) };
+    }
     if only == tables::NAME {
         return Totals { schedules: 1, ..play(seed, tables::simulate) };
     }
@@ -66,6 +73,12 @@ pub(crate) fn run(seed: u64, only: &str) -> Totals {
     }
     if only.is_empty() && seed % 16 == 5 {
         totals.add(play(seed, linking::settings::simulate));
+    }
+    if only.is_empty() && seed % 16 == 13 {
+        totals.add(play(seed, linking::failback::simulate));
+    }
+    if only.is_empty() && seed % 8 == 2 {
+        totals.add(play(seed, recovery::simulate));
     }
     if only.is_empty() && seed % 16 == 7 {
         totals.add(play(seed, tables::simulate));

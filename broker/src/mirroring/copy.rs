@@ -10,6 +10,7 @@ use metadata::links::{MirrorEvent, SOURCE_OFFSET_MAX, Stop};
 use protocol::batch::{
     BatchHeader, HEADER_BYTES, LEADER_EPOCH_AT, LENGTH_AT, LENGTH_COVERS_FROM, MAGIC_AT, legacy,
 };
+use protocol::mutation::{self, Bug};
 use protocol::{ErrorCode, LeaderEpoch, Offset, RawBatch};
 use state_machines::mirror::{BatchAction, LocalLog, SourceLog};
 use storage::{AppendContext, AppendError, AppendOrigin, ReadError, ReadLimit};
@@ -267,6 +268,9 @@ impl LedMirror {
         let (image, id) = (self.shard.view.image(), self.partition.id.topic);
         if image.links().mirror(id)?.had_shorter_retention {
             return Some(0);
+        }
+        if mutation::on(Bug::MirrorAdoptedIncomplete) {
+            return None;
         }
         let config = settings::topic_config(&self.shard, &image, image.topic(id)?);
         let age_ms = config.retention_ms.and_then(|it| i64::try_from(it).ok()).unwrap_or(i64::MAX);

@@ -319,7 +319,9 @@ impl Draft<'_> {
         for (key, own, other) in limits.into_iter().filter(|_| ours.cleanup.delete) {
             let [own, other] = [own, other].map(|it| it.unwrap_or(u64::MAX));
             mirror.had_shorter_retention |= own < other && !mirror.is_overridden(key);
-            if own > other {
+            let may_shorten =
+                mirror.is_overridden(key) && mutation::on(Bug::MirrorAdoptionShortensRetention);
+            if own > other && !may_shorten {
                 configs.insert(key.to_owned(), i64::try_from(own).unwrap_or(-1).to_string());
                 mirror.overrides.push(key.to_owned());
             }
@@ -480,7 +482,8 @@ impl Draft<'_> {
         // if the mirror is promoted.
         let begins_deleting = !deletes(before) && deletes(after);
         for key in RETENTION_LIMITS.into_iter().filter(|key| overrides.iter().all(|it| it != key)) {
-            if begins_deleting || known.is_overridden(key) {
+            let is_reset = known.is_overridden(key) && !mutation::on(Bug::MirrorAppliesResetLimit);
+            if begins_deleting || is_reset {
                 after.insert(key.to_owned(), "-1".to_owned());
             }
         }

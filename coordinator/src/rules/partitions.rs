@@ -2,6 +2,7 @@
 
 use metadata::control::AddPartitions;
 use metadata::topic_name;
+use protocol::mutation::{self, Bug};
 use protocol::{BrokerId, ErrorCode, TopicId};
 
 use super::{CommandError, Draft, Mode, count_occurrences};
@@ -83,7 +84,9 @@ impl Draft<'_> {
         }
         // Until the first elections, a broker may have the only log of a partition that the
         // recovery has lost. It would take that log for the new partition's, and truncate it.
-        self.check_elected(topic)?;
+        if !mutation::on(Bug::PartitionAddedBeforeElections) {
+            self.check_elected(topic)?;
+        }
         let additional = new_count - current_count;
         self.check_partition_limits(additional, in_request)?;
         let Some(assignments) = &request.assignments else {

@@ -12,10 +12,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::rc::Rc;
 use std::time::Duration;
 
+use metadata::acl::{Acl, AclEntry, Operation, Pattern, Permission, ResourceType};
+use metadata::control::{Command, Reply};
 use metadata::{Image, Record};
 use protocol::Offset;
 use protocol::native::quorum::QuorumRequest;
-use runtime::sim::{DiskFaults, LinkFaults, Sim};
+use runtime::sim::{DiskFaults, Latency, LinkFaults, Sim};
 use runtime::{TaskClass, World};
 
 use crate::broker::ControllerClient;
@@ -197,6 +199,33 @@ impl FaultInjector {
         }
     }
 
+    /// Commits a command of megabytes, which takes seconds to reach the other coordinators.
+    async fn commit_on_slow_links(&mut self) {
+        self.mark("slow links", 0);
+        // A connection carries 256 KiB per delay.
+        let min = Duration::from_millis(50) + self.rng.millis(100);
+        let faults = LinkFaults { delay: Latency { min, jitter: min / 10 }, ..Default::default() };
+        for (from, to) in (1..=self.count).flat_map(|it| (1..=self.count).map(move |to| (it, to))) {
+            self.quorum.sim.net().set_link(machine(from), machine(to), faults.clone());
+        }
+        let acl = |index| Acl {
+            resource: ResourceType::Topic,
+            pattern: Pattern::Literal,
+            name: "t".to_owned(),
+            entry: AclEntry {
+                principal: format!("User:{index:04000}"),
+                host: "*".to_owned(),
+                operation: Operation::Read,
+                permission: Permission::Allow,
+            },
+        };
+        let acls = Vec::from_iter((0..250 + self.rng.roll(700)).map(acl));
+        let (mut client, count) = (ControllerClient::new(&self.world, self.count), acls.len());
+        let decided = self.world.timeout(3 * PROGRESS, client.decide(Command::CreateAcls(acls)));
+        let (reply, _) = decided.await.expect("a large command is committed on slow links");
+        assert_eq!(reply, Reply::CreatedAcls(vec![Ok(()); count]));
+    }
+
     /// Loses or damages one disk. First waits for all nodes to catch up, so that no data exists
     /// only on that disk.
     async fn lose(&mut self, id: u32, seed: u64) {
@@ -266,6 +295,10 @@ async fn run(sim: Sim, world: World, seen: Rc<RefCell<Observations>>) {
     }
     injector.heal();
     injector.down.iter().for_each(|id| injector.quorum.start(*id));
+    // Not drawn from `rng`, which would change the schedules of the regression seeds.
+    if sim.seed() % 8 == 3 {
+        injector.commit_on_slow_links().await;
+    }
     let mut client = ControllerClient::new(&world, count);
     let healed = world.timeout(PROGRESS, client.decide(feature("end", 1))).await;
     assert!(healed.is_ok(), "no command was committed {PROGRESS:?} after everything was healed");
@@ -337,7 +370,7 @@ fn committed_records_survive_any_schedule() {
             acknowledged > 50 * seeds.len() && terms > 2 * seeds.len(),
             "{acknowledged} {terms}"
         );
-        assert!(marks.len() == 9 && marks.values().all(|times| *times > 5), "{marks:?}");
+        assert!(marks.len() == 10 && marks.values().all(|times| *times > 5), "{marks:?}");
     }
 }
 

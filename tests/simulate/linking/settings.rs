@@ -18,7 +18,7 @@ use crate::machines::ClusterNode;
 
 /// The value of `--only` that selects these schedules.
 pub(crate) const SETTINGS: &str = "mirror-settings";
-const TOPIC: &str = "retained";
+pub(super) const TOPIC: &str = "retained";
 /// The topic's first retention. No record is that old before the last change of a setting.
 const RETENTION: Duration = Duration::from_secs(60);
 /// How far a timestamp may be ahead. By default, a broker accepts up to an hour.
@@ -119,7 +119,7 @@ pub(crate) async fn simulate(sim: Sim, world: World) -> Totals {
 
 impl Site {
     /// Writes `value` with a key of its own, so that compaction keeps it.
-    async fn write_keyed(&self, value: u64, ahead_ms: i64) {
+    pub(super) async fn write_keyed(&self, value: u64, ahead_ms: i64) {
         let producer = Producer::new(&self.cluster, Default::default()).expect("valid");
         let bytes = value.to_be_bytes();
         let record = Record::to(TOPIC).partition(0).key(&bytes).value(&bytes);

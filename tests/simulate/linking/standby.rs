@@ -36,7 +36,7 @@ const TIERED: &[(&str, &str)] = &[("segment.ms", "500"), ("retention.ms", "-1")]
 const KEYS: u64 = 4;
 
 /// The value of each key in a partition. Outside [`KEYED`], a record's value serves as its key.
-pub(super) type State = BTreeMap<u64, u64>;
+pub(crate) type State = BTreeMap<u64, u64>;
 
 struct Schedule {
     world: World,
@@ -100,13 +100,13 @@ impl Site {
         self.nodes.iter().for_each(|it| self.machines.sim.kill(it.machine()));
     }
 
-    async fn set_config(&self, topic: &str, key: &str, value: &str) {
+    pub(super) async fn set_config(&self, topic: &str, key: &str, value: &str) {
         let changes = [client::ConfigChange::Set(key.into(), value.into())];
         eventually(&self.world, key, async || self.admin.alter_configs(topic, &changes).await)
             .await;
     }
 
-    pub(super) async fn back_up(&self) -> Backup {
+    pub(crate) async fn back_up(&self) -> Backup {
         self.back_up_from(self.nodes[1]).await
     }
 
@@ -154,6 +154,14 @@ impl Site {
 
     /// Loses the disk of the coordinator `id`, or all disks, and recovers from `backup`.
     pub(super) async fn recover(&self, id: u8, backup: Backup, loses_all: bool) {
+        self.recover_stopped(id, backup, loses_all).await;
+        self.nodes.iter().for_each(|it| self.machines.start(*it));
+        self.world.sleep(8 * SECOND).await;
+        self.until_whole().await;
+    }
+
+    /// Like [`Self::recover`], but starts no node.
+    pub(crate) async fn recover_stopped(&self, id: u8, backup: Backup, loses_all: bool) {
         let Self { machines, nodes, world, .. } = self;
         self.kill_all();
         for node in if loses_all { &nodes[..] } else { &nodes[..1] } {
@@ -170,13 +178,10 @@ impl Site {
         let machine = machines.sim.world(nodes[0].machine());
         coordinator::recover(&machine, &config, options).await.expect("the backup is valid");
         machines.sim.kill(nodes[0].machine());
-        nodes.iter().for_each(|it| machines.start(*it));
-        world.sleep(8 * SECOND).await;
-        self.until_whole().await;
     }
 
     /// The committed state of a partition, once no transaction is open in it.
-    pub(super) async fn state(&self, topic: &str, partition: i32) -> State {
+    pub(crate) async fn state(&self, topic: &str, partition: i32) -> State {
         let end = async || {
             self.admin.describe_topic(topic).await?;
             self.admin.list_offset(topic, partition, OffsetQuery::Latest).await
