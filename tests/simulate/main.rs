@@ -77,8 +77,9 @@ const KNOWN: &str = include_str!("seeds.txt");
 /// Runs with at least this many schedules must have injected every fault, and reached every
 /// possible pair of a feature and an action.
 const FAULTS_FROM: u64 = 300;
-/// The real time after which a schedule counts as hung. Most take less than a second.
-const HANG_TIMEOUT: Duration = Duration::from_secs(120);
+/// The real time after which a schedule counts as hung. Most take less than a second, but the
+/// longest take minutes in an unoptimized build on a busy machine.
+const HANG_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Parser)]
 #[command(
