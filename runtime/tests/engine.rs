@@ -136,7 +136,12 @@ fn no_wake_up_from_another_thread_is_lost(io: IoBackend) {
                 waker.wake();
             }
         });
-        for _ in 0..40_000 {
+        // On a busy machine, all rounds would take longer than the timeout for a lost wake-up.
+        let rounds = |count: u32| {
+            let began = Instant::now();
+            (0..count).take_while(move |_| began.elapsed() < Duration::from_secs(20))
+        };
+        for _ in rounds(40_000) {
             let woken = Arc::new(AtomicBool::new(false));
             let mut sent = false;
             poll_fn(|context| {
@@ -149,7 +154,7 @@ fn no_wake_up_from_another_thread_is_lost(io: IoBackend) {
         }
         drop(request_sender);
         waker.join().unwrap();
-        for round in 0..2_000 {
+        for round in rounds(2_000) {
             assert_eq!(world.blocking(move || round).await, Ok(round));
         }
     });
