@@ -136,7 +136,7 @@ fn no_wake_up_from_another_thread_is_lost(io: IoBackend) {
                 waker.wake();
             }
         });
-        // On a busy machine, all rounds would take longer than the timeout for a lost wake-up.
+        // Stop early on a busy machine, so that only a lost wake-up reaches the timeout in `check`.
         let rounds = |count: u32| {
             let began = Instant::now();
             (0..count).take_while(move |_| began.elapsed() < Duration::from_secs(20))

@@ -56,7 +56,8 @@ pub(crate) async fn simulate(sim: Sim, world: World) -> Totals {
         written: 0,
         acknowledged: BTreeMap::new(),
     };
-    // Another replica would hide the loss of a log.
+    // Half of the topics have one replica: with more, the check finds a deleted log's records in
+    // the copy on another broker.
     let replicas = [1, 1, 2, 3][this.draw(4) as usize];
     let topic = NewTopic::named(TOPIC).partitions(1).replication_factor(replicas);
     let topic = topic.config("min.insync.replicas", "1");

@@ -18,8 +18,9 @@ use crate::load::create_topic;
 pub(crate) const FAILBACK: &str = "mirror-failback";
 /// Values of `retention.ms` with which no record expires during a schedule.
 const LONG: [&str; 3] = ["-1", "3600000", "86400000"];
-/// No record is this old at the failover.
+/// A value of `retention.ms` with which records expire after the failover, but not before it.
 const SHORT: &str = "30000";
+/// Long enough for [`SHORT`] to delete every record.
 const EXPIRY_SECONDS: u32 = 35;
 /// The value of the record that the old source accepts after a failover.
 const DIVERGED: u64 = u64::MAX;
