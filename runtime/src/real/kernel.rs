@@ -432,6 +432,8 @@ impl Kernel {
         self.cancel_polls();
         while self.slots.borrow().has_in_flight() {
             self.enter(Wait::Event);
+            // Until this is taken, `enter` does not sleep.
+            self.take_blocked();
             self.dispatch();
         }
     }

@@ -44,11 +44,14 @@ impl Epoll {
     }
 
     /// Submits queued file operations and collects events. Does not sleep if completions are
-    /// already pending.
+    /// already pending, or if the submission has blocked.
     pub(super) fn enter(&self, wait: Wait, into: &mut Vec<Completion>) {
         self.files.submit(|event| self.watch(event, EVENT, NO_SLOT));
         self.files.check_long_submit(into);
-        let quiet = into.is_empty() && !self.files.has_finished();
+        // The caller reads the kernel's counters for a blocked submission. After a sleep, they
+        // would include its run-queue delay, and the late wake-up would be taken for a pause.
+        let has_blocked = self.files.blocked.get().is_some();
+        let quiet = into.is_empty() && !self.files.has_finished() && !has_blocked;
         let mut events = self.events.borrow_mut();
         let count = match if quiet { wait } else { Wait::No } {
             Wait::No => self.wait_for_events(&mut events, 0),
@@ -133,5 +136,28 @@ impl Epoll {
         let none = std::ptr::null_mut();
         // SAFETY: `EPOLL_CTL_DEL` ignores the event pointer, so null is valid.
         unsafe { libc::epoll_ctl(self.set.as_raw_fd(), libc::EPOLL_CTL_DEL, file, none) };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::rc::Rc;
+
+    use super::*;
+    use crate::real::blocking::BlockingPool;
+    use crate::real::cross_thread::Registration;
+    use crate::real::{clock, shard};
+    use crate::recorder::Span;
+
+    #[test]
+    fn a_blocked_submission_is_reported_before_the_next_sleep() {
+        let registration = Registration::register().unwrap();
+        let blocking = Rc::new(BlockingPool::new(shard::cpus()));
+        let epoll = Epoll::new(Files::new(true, &registration.loop_waker, &blocking)).unwrap();
+        epoll.files.blocked.set(Some(Span::default()));
+        // No event can arrive, so a sleep lasts until its timeout.
+        let (timeout, began) = (Duration::from_secs(30), clock::now());
+        epoll.enter(Wait::AtMost(timeout), &mut Vec::new());
+        assert!(clock::now().since(began) < timeout);
     }
 }
