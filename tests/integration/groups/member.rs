@@ -214,12 +214,17 @@ pub(crate) fn fetch(
     };
     let response = client.call(Api::OffsetFetch, version, &request);
     let reply = response.read::<OffsetFetchResponse<'_>>();
-    let (code, one) = match reply.groups.first() {
-        Some(group) => (group.error_code, &group.topics[0].partitions[0]),
-        None => (reply.error_code, &reply.topics[0].partitions[0]),
+    let group = reply.groups.first();
+    let code = group.map_or(reply.error_code, |it| it.error_code);
+    // A response with an error of the group has no topics.
+    if code.is_error() {
+        return (code, -1, String::new());
+    }
+    let one = match group {
+        Some(group) => &group.topics[0].partitions[0],
+        None => &reply.topics[0].partitions[0],
     };
-    let code = if code.is_error() { code } else { one.error_code };
-    (code, one.committed_offset, one.metadata.unwrap_or_default().to_owned())
+    (one.error_code, one.committed_offset, one.metadata.unwrap_or_default().to_owned())
 }
 
 /// Returns a topic's id, partition count and whether it is internal.
