@@ -1,4 +1,4 @@
-//! The client library while a broker hangs or cannot read its disk.
+//! The client library and followers while a broker hangs or cannot use its disk.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use client::{
     Admin, Cluster, ClusterConfig, DeadLetter, GroupOffset, NewTopic, Producer, ProducerConfig,
     Record,
 };
-use runtime::sim::{DiskFaults, Sim};
+use runtime::sim::{DiskFaults, Sim, SimDisk};
 
 use crate::health::{eventually, until_healthy};
 use crate::load::{connect, create_topic};
@@ -93,4 +93,42 @@ fn a_dead_letter_is_not_skipped_because_of_a_read_error() {
         }
         copy.verify(&admin).await.unwrap_err();
     });
+}
+
+/// Checks that broker 3, once `faults` keep it from appending, asks rarely for the same records.
+fn check_follower_backoff(faults: fn(&SimDisk) -> DiskFaults) {
+    const PARTITIONS: i32 = 24;
+    with_cluster(async move |sim, cluster| {
+        let (world, follower) = (cluster.world(), ClusterNode::broker(3).machine());
+        create_topic(&cluster, "orders", PARTITIONS, &[]).await;
+        world.sleep(Duration::from_secs(2)).await;
+        let disk = sim.disk(follower);
+        disk.set_faults(faults(&disk));
+        let producer = Producer::new(&cluster, ProducerConfig::default()).unwrap();
+        for partition in (0..PARTITIONS).cycle().take(2 * PARTITIONS as usize) {
+            let record = Record::to("orders").partition(partition).value(&[7; 16 << 10]);
+            producer.send(record).await.unwrap().await.unwrap();
+            // Each partition then retries at a time of its own.
+            world.sleep(Duration::from_millis(7)).await;
+        }
+        sim.net().take_sends();
+        world.sleep(Duration::from_secs(2)).await;
+        let sends = sim.net().take_sends();
+        let to = |leader: ClusterNode| sends.get(&(follower, leader.machine())).unwrap_or(&0);
+        let count: u64 = brokers().map(to).sum();
+        assert!((1..=10 * PARTITIONS as u64).contains(&count), "{count} messages in two seconds");
+    });
+}
+
+#[test]
+fn a_follower_with_a_full_disk_backs_off() {
+    check_follower_backoff(|it| DiskFaults {
+        capacity_bytes: Some(it.used_bytes()),
+        ..it.faults()
+    });
+}
+
+#[test]
+fn a_follower_with_a_failed_disk_backs_off() {
+    check_follower_backoff(|it| DiskFaults { sync_error: 1.0, ..it.faults() });
 }

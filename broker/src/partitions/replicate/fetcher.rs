@@ -37,6 +37,9 @@ const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// Backoff before fetching a partition again after an error.
 const PARTITION_RETRY_BACKOFF: Duration = Duration::from_millis(50);
+/// The same while this broker's disk is full or has failed, when each attempt makes the leader read
+/// and send records in vain. It is the default of Kafka's `replica.fetch.backoff.ms`.
+const UNWRITABLE_DISK_BACKOFF: Duration = Duration::from_secs(1);
 /// Minimum interval between repeats of the same warning.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// A leader that has not responded for this long may have been replaced.
@@ -172,7 +175,9 @@ impl Fetcher {
 
     /// Schedules sending a partition's position after the retry backoff.
     pub(super) fn retry_later(&self, shard: &Shard, follower_log: &FollowerLog) {
-        self.schedule_position(follower_log, shard.world.now() + PARTITION_RETRY_BACKOFF);
+        let is_unwritable = shard.store.is_disk_full() || shard.store.fenced().is_some();
+        let backoff = if is_unwritable { UNWRITABLE_DISK_BACKOFF } else { PARTITION_RETRY_BACKOFF };
+        self.schedule_position(follower_log, shard.world.now() + backoff);
     }
 
     /// Records that a partition's durable offset has advanced.
