@@ -110,10 +110,13 @@ pub(super) fn start_if_due(
     schedule: Schedule,
     limits: &Rc<Limits>,
 ) {
-    // An empty log, as on a replaced disk, must not replace a snapshot.
-    let is_empty = || committed(partition) == 0 && truncation_epoch(shard, partition.id).is_none();
-    if !applies_to(partition) || is_empty() || !partition.is_current() {
+    if !applies_to(partition) || !partition.is_current() {
         return;
+    }
+    // An empty log, as on a replaced disk, must not replace a snapshot.
+    if committed(partition) == 0 && truncation_epoch(shard, partition.id).is_none() {
+        // No attempt would end an error from this broker's previous time as the leader.
+        return shard.tiering.note(partition.id, Activity::Snapshot, None);
     }
     let state =
         Rc::clone(progress(shard, partition).snapshots.borrow_mut().get_or_insert_default());
