@@ -92,9 +92,15 @@ impl Session {
     fn id_of(&mut self, topic: &'static str) -> TopicId {
         *self.ids.entry(topic).or_insert_with(|| {
             let request = MetadataRequest { topics: None, ..MetadataRequest::default() };
-            let response = self.client.call(Api::Metadata, 12, &request);
-            let topics = response.read::<MetadataResponse<'_>>().topics;
-            topics.iter().find(|it| it.name == Some(topic)).expect(topic).topic_id
+            let mut id = None;
+            // Another connection to this broker may have reached a shard with newer metadata.
+            until("the connection's shard knows the topic", || {
+                let response = self.client.call(Api::Metadata, 12, &request);
+                let topics = response.read::<MetadataResponse<'_>>().topics;
+                id = topics.iter().find(|it| it.name == Some(topic)).map(|it| it.topic_id);
+                id.is_some()
+            });
+            id.unwrap()
         })
     }
 
