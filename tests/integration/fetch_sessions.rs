@@ -93,7 +93,7 @@ impl Session {
         *self.ids.entry(topic).or_insert_with(|| {
             let request = MetadataRequest { topics: None, ..MetadataRequest::default() };
             let mut id = None;
-            // Another connection to this broker may have reached a shard with newer metadata.
+            // Each shard applies metadata separately, so this one may not know the topic yet.
             until("the connection's shard knows the topic", || {
                 let response = self.client.call(Api::Metadata, 12, &request);
                 let topics = response.read::<MetadataResponse<'_>>().topics;

@@ -1,4 +1,4 @@
-//! The client library and followers while a broker hangs or cannot use its disk.
+//! Tests how clients and followers behave while a broker hangs or cannot use its disk.
 
 use std::time::Duration;
 
@@ -95,7 +95,7 @@ fn a_dead_letter_is_not_skipped_because_of_a_read_error() {
     });
 }
 
-/// Checks that broker 3, once `faults` keep it from appending, asks rarely for the same records.
+/// Checks that a follower backs off its fetches while `faults` keep it from writing to its disk.
 fn check_follower_backoff(faults: fn(&SimDisk) -> DiskFaults) {
     const PARTITIONS: i32 = 24;
     with_cluster(async move |sim, cluster| {
@@ -108,7 +108,7 @@ fn check_follower_backoff(faults: fn(&SimDisk) -> DiskFaults) {
         for partition in (0..PARTITIONS).cycle().take(2 * PARTITIONS as usize) {
             let record = Record::to("orders").partition(partition).value(&[7; 16 << 10]);
             producer.send(record).await.unwrap().await.unwrap();
-            // Each partition then retries at a time of its own.
+            // Stagger the writes, so that the partitions' retries do not share one fetch request.
             world.sleep(Duration::from_millis(7)).await;
         }
         sim.net().take_sends();

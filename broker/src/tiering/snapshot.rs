@@ -115,7 +115,7 @@ pub(super) fn start_if_due(
     }
     // An empty log, as on a replaced disk, must not replace a snapshot.
     if committed(partition) == 0 && truncation_epoch(shard, partition.id).is_none() {
-        // No attempt would end an error from this broker's previous time as the leader.
+        // No snapshot is attempted, so clear any error left from an earlier leader epoch here.
         return shard.tiering.note(partition.id, Activity::Snapshot, None);
     }
     let state =

@@ -432,7 +432,7 @@ impl Kernel {
         self.cancel_polls();
         while self.slots.borrow().has_in_flight() {
             self.enter(Wait::Event);
-            // Until this is taken, `enter` does not sleep.
+            // Clear the record of a blocked `io_submit`, or `enter` would spin instead of sleeping.
             self.take_blocked();
             self.dispatch();
         }

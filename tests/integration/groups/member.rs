@@ -216,7 +216,7 @@ pub(crate) fn fetch(
     let reply = response.read::<OffsetFetchResponse<'_>>();
     let group = reply.groups.first();
     let code = group.map_or(reply.error_code, |it| it.error_code);
-    // A response with an error of the group has no topics.
+    // A response with a group-level error has no topics.
     if code.is_error() {
         return (code, -1, String::new());
     }

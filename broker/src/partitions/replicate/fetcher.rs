@@ -37,8 +37,8 @@ const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// Backoff before fetching a partition again after an error.
 const PARTITION_RETRY_BACKOFF: Duration = Duration::from_millis(50);
-/// The same while this broker's disk is full or has failed, when each attempt makes the leader read
-/// and send records in vain. It is the default of Kafka's `replica.fetch.backoff.ms`.
+/// Backoff while this broker's disk is full or has failed, because each retry makes the leader send
+/// records that cannot be stored. It equals the default of Kafka's `replica.fetch.backoff.ms`.
 const UNWRITABLE_DISK_BACKOFF: Duration = Duration::from_secs(1);
 /// Minimum interval between repeats of the same warning.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
