@@ -1,16 +1,13 @@
 //! Tests for a broker that misses metadata updates for a while and then receives them all at once.
 
+mod epoch_ends;
 mod metadata_changes;
 
 use std::time::Duration;
 
 use client::{
     Admin, Cluster, ConfigChange, Consumer, ConsumerConfig, Isolation, NewTopic, OffsetQuery,
-    PartitionView, Peer, PeerConfig, Producer, ProducerConfig, RawConnection, Record, Seek,
-};
-use protocol::kafka::offset_for_leader_epoch::{
-    OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, OffsetForLeaderPartition,
-    OffsetForLeaderTopic,
+    PartitionView, Peer, PeerConfig, Producer, ProducerConfig, Record, Seek,
 };
 use protocol::native::cluster::{FollowRequest, FollowResponse};
 use protocol::native::{Frame, fetch, offsets};
@@ -409,45 +406,6 @@ fn isolated_last_in_sync_replica_stops_serving_if_an_unclean_election_can_replac
             assert_eq!(end().await, expected);
         });
     }
-}
-
-/// Sends OffsetForLeaderEpoch for an epoch above that of every leader, and returns the error code.
-async fn later_epoch_error(connection: &RawConnection) -> ErrorCode {
-    let partition =
-        OffsetForLeaderPartition { partition: 0, current_leader_epoch: -1, leader_epoch: 1_000 };
-    let topics = vec![OffsetForLeaderTopic { topic: TOPIC, partitions: vec![partition] }];
-    let request = OffsetForLeaderEpochRequest { topics, replica_id: -1 };
-    let response = connection.call(&request, 4, TIMEOUT).await.expect("the broker responds");
-    let body = response.decode::<OffsetForLeaderEpochResponse<'_>>().expect("a response");
-    body.topics[0].partitions[0].error_code
-}
-
-#[test]
-fn leader_that_an_unclean_election_may_have_replaced_resets_no_consumer() {
-    run_scenario(1, async |fixture| {
-        let changes = [("min.insync.replicas", "1"), ("unclean.leader.election.enable", "true")]
-            .map(|(name, value)| ConfigChange::Set(name.into(), value.into()));
-        fixture.admin().alter_configs(TOPIC, &changes).await.expect("the settings are valid");
-        drop(lead_and_connect(fixture).await);
-        let topic = fixture.admin().describe_topic(TOPIC).await.expect("it is there").id();
-        let partition = TopicPartition { topic, index: PartitionIndex::new(0).expect("the first") };
-        let peer = fixture.peer(ABSENT_BROKER, NATIVE).await.expect("it serves");
-        let cluster = connect(&fixture.world, false).await;
-        let kafka = RawConnection::open(&cluster, 3).await.expect("it serves");
-        let errors =
-            async || [fetch_error(&peer, partition, 2).await, later_epoch_error(&kafka).await];
-        for id in [1, 2, 4] {
-            fixture.sim.end_process(ClusterNode::broker(id).machine());
-        }
-        fixture.world.sleep(SLOW).await;
-        assert_eq!(errors().await, [ErrorCode::OffsetOutOfRange, ErrorCode::None]);
-        for coordinator in coordinators() {
-            fixture.sim.net().set_cut(ABSENT_BROKER.machine(), coordinator.machine(), true);
-        }
-        // The controller can elect another replica by now, but the leader still serves clients.
-        fixture.world.sleep(Duration::from_secs(2)).await;
-        assert_eq!(errors().await, [ErrorCode::NotLeaderOrFollower; 2]);
-    });
 }
 
 /// The coordinator that is the controller.

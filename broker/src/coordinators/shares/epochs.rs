@@ -52,6 +52,18 @@ pub(super) async fn extend(
             history.push(earlier.clone());
         }
     }
+    // Other leaders may have come between the stored epochs and this one. If the group consumes
+    // their records from the remote tier, the history needs the last of them: otherwise the next
+    // leader would discard the state from the end of the last stored epoch.
+    if let Some(last) = history.last().map(|it| it.leader_epoch).filter(|_| !is_checked)
+        && let Some((_, start_offset)) = epoch_end(last).await?
+        && start_offset < only.start_offset
+        && let Some((leader_epoch, _)) = epoch_end(only.leader_epoch - 1).await?
+        && leader_epoch > last
+    {
+        // The epoch may start later. That only makes a diverged log redeliver more records.
+        history.push(EpochStart { leader_epoch, start_offset });
+    }
     history.extend(own);
     Ok(history.split_off(history.len().saturating_sub(HISTORY_MAX)))
 }
@@ -84,13 +96,16 @@ pub(super) async fn divergence_offset(
 mod tests {
     use super::*;
 
+    /// OffsetForLeaderEpoch in a log that ends at 30.
+    fn end_in(log: &[(i32, i64)], epoch: i32) -> Option<(i32, i64)> {
+        let above = log.partition_point(|it| it.0 <= epoch);
+        Some((log.get(above.checked_sub(1)?)?.0, log.get(above).map_or(30, |it| it.1)))
+    }
+
     /// Compares the writer's epochs with those of a log that ends at 30.
     fn compare(written: &[(i32, i64)], log: &[(i32, i64)]) -> Option<i64> {
         let start = |&(leader_epoch, start_offset)| EpochStart { leader_epoch, start_offset };
-        let epoch_end = async |epoch| {
-            let above = log.partition_point(|it| it.0 <= epoch);
-            Ok(Some((log[above - 1].0, log.get(above).map_or(30, |it| it.1))))
-        };
+        let epoch_end = async |epoch| Ok(end_in(log, epoch));
         let written = Vec::from_iter(written.iter().map(start));
         futures_lite::future::block_on(divergence_offset(&written, epoch_end)).unwrap()
     }
@@ -125,6 +140,21 @@ mod tests {
         assert_eq!(compare(&history, &[(0, 0), (1, 10), (3, 25)]), Some(10));
         // The remote tier shows that this log never had the stored epoch.
         assert_eq!(extended(|epoch| epoch - 1), [(2, 20)]);
+    }
+
+    #[test]
+    fn history_includes_the_last_epoch_that_only_the_remote_tier_has() {
+        let start = |(leader_epoch, start_offset)| EpochStart { leader_epoch, start_offset };
+        // The state was stored in epoch 0. Everything before the empty epoch 4 is remote by now.
+        let log = [(0, 0), (1, 2), (2, 4), (4, 5)];
+        let epoch_end = async |epoch| Ok(end_in(&log, epoch));
+        let stored = [start((0, 0))];
+        let history = extend(vec![start((4, 5))], &stored, epoch_end);
+        let history = futures_lite::future::block_on(history).unwrap();
+        let history = Vec::from_iter(history.iter().map(|it| (it.leader_epoch, it.start_offset)));
+        assert_eq!(compare(&history, &[(0, 0), (1, 2), (2, 4), (5, 5)]), Some(5));
+        // This replica has neither epoch 1 nor epoch 2.
+        assert_eq!(compare(&history, &[(0, 0), (3, 3), (5, 9)]), Some(2));
     }
 
     #[test]

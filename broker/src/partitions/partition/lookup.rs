@@ -106,6 +106,14 @@ impl Partition {
         self.log.epoch_end(epoch).or_else(|| Some((last()?, self.log.log_end_offset())))
     }
 
+    /// Whether a newer leader, if there is one, may report a later end of `epoch` than this log
+    /// does. Besides later epochs, it may have records of earlier ones that this leader never got,
+    /// unless it has already truncated them as this leader's follower.
+    pub(crate) fn may_epoch_end_later(&self, epoch: i32) -> bool {
+        let own = self.epoch().get();
+        epoch > own || epoch < own && !self.do_successors_match()
+    }
+
     /// Like [`Self::epoch_end`], to which an epoch that only the remote tier holds seems to end at
     /// the local start offset.
     ///

@@ -117,9 +117,9 @@ async fn end_of(
 ) -> Result<(i32, i64), ErrorCode> {
     partition.check_epoch(current)?;
     let Some(requested) = LeaderEpoch::new(requested) else { return Ok((-1, -1)) };
-    // The epoch may be that of a newer leader. Consumers take `(-1, -1)` for a truncation, and
-    // apply `auto.offset.reset`.
-    if requested > partition.epoch()
+    // The consumer may have read from a newer leader. It would take `(-1, -1)` or an end below its
+    // position for a truncation, and move back or apply `auto.offset.reset`.
+    if partition.may_epoch_end_later(requested.get())
         && !partition.was_leader_at(&shard, shard.world.now()).await
         && !mutation::on(Bug::ReplacedLeaderRejectsEpoch)
     {

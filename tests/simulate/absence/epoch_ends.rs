@@ -1,0 +1,96 @@
+//! Tests for OffsetForLeaderEpoch on a leader that cannot reach the controller.
+
+use std::time::Duration;
+
+use client::{ConfigChange, RawConnection};
+use protocol::kafka::offset_for_leader_epoch::{
+    OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, OffsetForLeaderPartition,
+    OffsetForLeaderTopic,
+};
+use protocol::{ErrorCode, PartitionIndex, TopicPartition};
+
+use super::{
+    ABSENT_BROKER, Fixture, SLOW, TIMEOUT, TOPIC, fetch_error, lead_and_connect, run_scenario,
+};
+use crate::load::connect;
+use crate::machines::{ClusterNode, NATIVE, coordinators};
+
+/// Sends OffsetForLeaderEpoch for partition 0, and returns the error code.
+async fn epoch_error(connection: &RawConnection, leader_epoch: i32) -> ErrorCode {
+    let partition =
+        OffsetForLeaderPartition { partition: 0, current_leader_epoch: -1, leader_epoch };
+    let topics = vec![OffsetForLeaderTopic { topic: TOPIC, partitions: vec![partition] }];
+    let request = OffsetForLeaderEpochRequest { topics, replica_id: -1 };
+    let response = connection.call(&request, 4, TIMEOUT).await.expect("the broker responds");
+    let body = response.decode::<OffsetForLeaderEpochResponse<'_>>().expect("a response");
+    body.topics[0].partitions[0].error_code
+}
+
+#[test]
+fn leader_that_an_unclean_election_may_have_replaced_resets_no_consumer() {
+    run_scenario(1, async |fixture| {
+        let changes = [("min.insync.replicas", "1"), ("unclean.leader.election.enable", "true")]
+            .map(|(name, value)| ConfigChange::Set(name.into(), value.into()));
+        fixture.admin().alter_configs(TOPIC, &changes).await.expect("the settings are valid");
+        drop(lead_and_connect(fixture).await);
+        let topic = fixture.admin().describe_topic(TOPIC).await.expect("it is there").id();
+        let partition = TopicPartition { topic, index: PartitionIndex::new(0).expect("the first") };
+        let peer = fixture.peer(ABSENT_BROKER, NATIVE).await.expect("it serves");
+        let cluster = connect(&fixture.world, false).await;
+        let kafka = RawConnection::open(&cluster, 3).await.expect("it serves");
+        let errors =
+            async || [fetch_error(&peer, partition, 2).await, epoch_error(&kafka, 1_000).await];
+        for id in [1, 2, 4] {
+            fixture.sim.end_process(ClusterNode::broker(id).machine());
+        }
+        fixture.world.sleep(SLOW).await;
+        assert_eq!(errors().await, [ErrorCode::OffsetOutOfRange, ErrorCode::None]);
+        for coordinator in coordinators() {
+            fixture.sim.net().set_cut(ABSENT_BROKER.machine(), coordinator.machine(), true);
+        }
+        // The controller can elect another replica by now, but the leader still serves clients.
+        fixture.world.sleep(Duration::from_secs(2)).await;
+        assert_eq!(errors().await, [ErrorCode::NotLeaderOrFollower; 2]);
+    });
+}
+
+/// Makes broker 3 the leader of partition 0 by killing broker 1. Returns a connection to it.
+async fn fail_over(fixture: &Fixture) -> RawConnection {
+    fixture.reassign(0, &[1, 3]).await;
+    fixture.reassign(0, &[1, 3, 2]).await;
+    fixture.write(0, 1).await;
+    let cluster = connect(&fixture.world, false).await;
+    let connection = RawConnection::open(&cluster, 3).await.expect("it serves");
+    fixture.sim.end_process(ClusterNode::broker(1).machine());
+    connection
+}
+
+#[test]
+fn replaced_leader_does_not_report_an_epoch_end_that_its_successor_has_not_confirmed() {
+    run_scenario(1, async |fixture| {
+        let connection = fail_over(fixture).await;
+        // Broker 2 never truncates its log for broker 3, so it may have more of the first epoch.
+        let (net, absent) = (fixture.sim.net(), ABSENT_BROKER.machine());
+        net.set_cut(ClusterNode::broker(2).machine(), absent, true);
+        fixture.until(0, |it| it.leader == Some(3)).await;
+        assert_eq!(epoch_error(&connection, 0).await, ErrorCode::None);
+        for coordinator in coordinators() {
+            net.set_cut(absent, coordinator.machine(), true);
+            net.set_cut(coordinator.machine(), absent, true);
+        }
+        fixture.until(0, |it| it.leader == Some(2)).await;
+        assert_eq!(epoch_error(&connection, 0).await, ErrorCode::NotLeaderOrFollower);
+    });
+}
+
+#[test]
+fn leader_reports_a_confirmed_epoch_end_while_the_coordinators_are_down() {
+    run_scenario(1, async |fixture| {
+        let connection = fail_over(fixture).await;
+        fixture.until(0, |it| it.leader == Some(3)).await;
+        fixture.write(0, 1).await;
+        coordinators().for_each(|it| fixture.sim.end_process(it.machine()));
+        fixture.world.sleep(SLOW).await;
+        assert_eq!(epoch_error(&connection, 0).await, ErrorCode::None);
+    });
+}
