@@ -15,15 +15,19 @@ use super::{
 use crate::load::connect;
 use crate::machines::{ClusterNode, NATIVE, coordinators};
 
-/// Sends OffsetForLeaderEpoch for partition 0, and returns the error code.
-async fn epoch_error(connection: &RawConnection, leader_epoch: i32) -> ErrorCode {
-    let partition =
-        OffsetForLeaderPartition { partition: 0, current_leader_epoch: -1, leader_epoch };
-    let topics = vec![OffsetForLeaderTopic { topic: TOPIC, partitions: vec![partition] }];
+/// Sends one OffsetForLeaderEpoch request for `epochs` of partition 0, and returns the error codes.
+async fn epoch_errors(connection: &RawConnection, epochs: &[i32]) -> Vec<ErrorCode> {
+    let query = |&leader_epoch: &i32| OffsetForLeaderPartition {
+        partition: 0,
+        current_leader_epoch: -1,
+        leader_epoch,
+    };
+    let partitions = epochs.iter().map(query).collect();
+    let topics = vec![OffsetForLeaderTopic { topic: TOPIC, partitions }];
     let request = OffsetForLeaderEpochRequest { topics, replica_id: -1 };
     let response = connection.call(&request, 4, TIMEOUT).await.expect("the broker responds");
     let body = response.decode::<OffsetForLeaderEpochResponse<'_>>().expect("a response");
-    body.topics[0].partitions[0].error_code
+    body.topics[0].partitions.iter().map(|it| it.error_code).collect()
 }
 
 #[test]
@@ -38,8 +42,9 @@ fn leader_that_an_unclean_election_may_have_replaced_resets_no_consumer() {
         let peer = fixture.peer(ABSENT_BROKER, NATIVE).await.expect("it serves");
         let cluster = connect(&fixture.world, false).await;
         let kafka = RawConnection::open(&cluster, 3).await.expect("it serves");
-        let errors =
-            async || [fetch_error(&peer, partition, 2).await, epoch_error(&kafka, 1_000).await];
+        let errors = async || {
+            [fetch_error(&peer, partition, 2).await, epoch_errors(&kafka, &[1_000]).await[0]]
+        };
         for id in [1, 2, 4] {
             fixture.sim.end_process(ClusterNode::broker(id).machine());
         }
@@ -54,43 +59,68 @@ fn leader_that_an_unclean_election_may_have_replaced_resets_no_consumer() {
     });
 }
 
-/// Makes broker 3 the leader of partition 0 by killing broker 1. Returns a connection to it.
-async fn fail_over(fixture: &Fixture) -> RawConnection {
+/// Makes broker 3 the leader of partition 0 by killing broker 1. Returns a connection to broker 3,
+/// and the leader epoch of broker 1.
+async fn fail_over(fixture: &Fixture) -> (RawConnection, i32) {
     fixture.reassign(0, &[1, 3]).await;
     fixture.reassign(0, &[1, 3, 2]).await;
     fixture.write(0, 1).await;
     let cluster = connect(&fixture.world, false).await;
     let connection = RawConnection::open(&cluster, 3).await.expect("it serves");
+    let topic = fixture.admin().describe_topic(TOPIC).await.expect("it is there");
     fixture.sim.end_process(ClusterNode::broker(1).machine());
-    connection
+    (connection, topic.partition(0).expect("the first").leader_epoch)
 }
 
 #[test]
 fn replaced_leader_does_not_report_an_epoch_end_that_its_successor_has_not_confirmed() {
     run_scenario(1, async |fixture| {
-        let connection = fail_over(fixture).await;
-        // Broker 2 never truncates its log for broker 3, so it may have more of the first epoch.
+        let (connection, previous) = fail_over(fixture).await;
+        // Broker 2 never truncates its log for broker 3, so it may have more of that epoch.
         let (net, absent) = (fixture.sim.net(), ABSENT_BROKER.machine());
         net.set_cut(ClusterNode::broker(2).machine(), absent, true);
         fixture.until(0, |it| it.leader == Some(3)).await;
-        assert_eq!(epoch_error(&connection, 0).await, ErrorCode::None);
+        assert_eq!(epoch_errors(&connection, &[previous]).await, [ErrorCode::None]);
         for coordinator in coordinators() {
             net.set_cut(absent, coordinator.machine(), true);
             net.set_cut(coordinator.machine(), absent, true);
         }
         fixture.until(0, |it| it.leader == Some(2)).await;
-        assert_eq!(epoch_error(&connection, 0).await, ErrorCode::NotLeaderOrFollower);
+        assert_eq!(epoch_errors(&connection, &[previous]).await, [ErrorCode::NotLeaderOrFollower]);
     });
 }
 
 #[test]
 fn leader_reports_a_confirmed_epoch_end_while_the_coordinators_are_down() {
     run_scenario(1, async |fixture| {
-        let connection = fail_over(fixture).await;
+        let (connection, previous) = fail_over(fixture).await;
         fixture.until(0, |it| it.leader == Some(3)).await;
-        fixture.write(0, 1).await;
+        fixture.until(0, |it| it.in_sync.len() == 2).await;
+        fixture.world.sleep(SLOW).await;
         coordinators().for_each(|it| fixture.sim.end_process(it.machine()));
         fixture.world.sleep(SLOW).await;
-        assert_eq!(epoch_error(&connection, 0).await, ErrorCode::None);
+        assert_eq!(epoch_errors(&connection, &[previous]).await, [ErrorCode::None]);
+    });
+}
+
+#[test]
+fn one_heartbeat_confirms_the_epoch_ends_of_all_partitions_of_a_request() {
+    run_scenario(1, async |fixture| {
+        let changes = [ConfigChange::Set("min.insync.replicas".into(), "2".into())];
+        fixture.admin().alter_configs(TOPIC, &changes).await.expect("the setting is valid");
+        fixture.reassign(0, &[1, 3]).await;
+        fixture.write(0, 1).await;
+        let cluster = connect(&fixture.world, false).await;
+        let connection = RawConnection::open(&cluster, 3).await.expect("it serves");
+        // Broker 1 stays eligible, and never fetches from the new leader.
+        fixture.sim.end_process(ClusterNode::broker(1).machine());
+        fixture.until(0, |it| it.leader == Some(3)).await;
+        fixture.world.sleep(SLOW).await;
+        let topic = fixture.admin().describe_topic(TOPIC).await.expect("it is there");
+        let previous = topic.partition(0).expect("the first").leader_epoch - 1;
+        let since = fixture.world.now();
+        assert_eq!(epoch_errors(&connection, &[previous; 50]).await, [ErrorCode::None; 50]);
+        let took = fixture.world.now().since(since);
+        assert!(took < Duration::from_secs(2), "{took:?}");
     });
 }

@@ -58,8 +58,10 @@ pub(super) async fn extend(
     if let Some(last) = history.last().map(|it| it.leader_epoch).filter(|_| !is_checked)
         && let Some((_, start_offset)) = epoch_end(last).await?
         && start_offset < only.start_offset
-        && let Some((leader_epoch, _)) = epoch_end(only.leader_epoch - 1).await?
+        && let Some((leader_epoch, end)) = epoch_end(only.leader_epoch - 1).await?
         && leader_epoch > last
+        // For an epoch before the first retained record, the lookup returns the requested epoch.
+        && end > start_offset
     {
         // The epoch may start later. That only makes a diverged log redeliver more records.
         history.push(EpochStart { leader_epoch, start_offset });
@@ -155,6 +157,17 @@ mod tests {
         assert_eq!(compare(&history, &[(0, 0), (1, 2), (2, 4), (5, 5)]), Some(5));
         // This replica has neither epoch 1 nor epoch 2.
         assert_eq!(compare(&history, &[(0, 0), (3, 3), (5, 9)]), Some(2));
+    }
+
+    #[test]
+    fn history_gains_no_epoch_without_retained_records() {
+        let start = |(leader_epoch, start_offset)| EpochStart { leader_epoch, start_offset };
+        // The remote tier starts at offset 20, in epoch 2.
+        let epoch_end = async |epoch| Ok(Some((epoch, 20)));
+        let stored = [start((0, 0))];
+        let history = extend(vec![start((2, 60))], &stored, epoch_end);
+        let history = futures_lite::future::block_on(history).unwrap();
+        assert_eq!(history, [(0, 0), (2, 60)].map(start));
     }
 
     #[test]

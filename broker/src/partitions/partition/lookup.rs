@@ -106,12 +106,18 @@ impl Partition {
         self.log.epoch_end(epoch).or_else(|| Some((last()?, self.log.log_end_offset())))
     }
 
-    /// Whether a newer leader, if there is one, may report a later end of `epoch` than this log
-    /// does. Besides later epochs, it may have records of earlier ones that this leader never got,
-    /// unless it has already truncated them as this leader's follower.
-    pub(crate) fn may_epoch_end_later(&self, epoch: i32) -> bool {
+    /// Whether a newer leader, if there is one, may report a later end of `epoch` than `found`,
+    /// the result of [`Self::epoch_end`]. Besides later epochs, it may have records of earlier
+    /// ones that this leader never got. That is ruled out if a committed record follows the epoch,
+    /// or if every possible successor has truncated its log to match this one.
+    pub(crate) fn may_epoch_end_later(
+        &self,
+        epoch: i32,
+        found: Option<(LeaderEpoch, Offset)>,
+    ) -> bool {
         let own = self.epoch().get();
-        epoch > own || epoch < own && !self.do_successors_match()
+        let is_followed = found.is_some_and(|(_, end)| end.get() < self.high_watermark());
+        epoch > own || epoch < own && !is_followed && !self.do_successors_match()
     }
 
     /// Like [`Self::epoch_end`], to which an epoch that only the remote tier holds seems to end at

@@ -280,7 +280,8 @@ async fn read_partition(
     {
         if partition.may_have_been_replaced(shard)
             || partition.is_completing_copy(shard)
-            || partition.may_epoch_end_later(fetch.last_fetched_epoch) && !is_leader().await
+            || partition.may_epoch_end_later(fetch.last_fetched_epoch, result.diverging)
+                && !is_leader().await
         {
             return PartitionFetchResult::error(ErrorCode::NotLeaderOrFollower);
         }

@@ -11,6 +11,7 @@ use protocol::kafka::offset_for_leader_epoch::{
 };
 use protocol::mutation::{self, Bug};
 use protocol::{ErrorCode, LeaderEpoch, TopicPartition, formats};
+use runtime::Nanos;
 
 use super::{Request, RequestError};
 use crate::partitions::partition::Partition;
@@ -74,13 +75,15 @@ pub(in crate::server) async fn respond<'a>(
     rejected: &BTreeSet<&str>,
 ) -> OffsetForLeaderEpochResponse<'a> {
     let (image, mut queries) = (shard.view.image(), Vec::new());
+    // One heartbeat after this time confirms the leadership of all partitions.
+    let received = shard.world.now();
     for (count, topic) in body.topics.iter().enumerate() {
         shard.world.yield_after(count).await;
         let known = image.topic_by_name(topic.topic).filter(|_| !rejected.contains(topic.topic));
         for partition in &topic.partitions {
             shard.world.yield_after(queries.len()).await;
             let id = scatter::find_in(known, partition.partition);
-            queries.push((id, (partition.current_leader_epoch, partition.leader_epoch)));
+            queries.push((id, (partition.current_leader_epoch, partition.leader_epoch, received)));
         }
     }
     let mut results = scatter::each_concurrently(shard, queries, end_of).await.into_iter();
@@ -113,21 +116,21 @@ pub(in crate::server) async fn respond<'a>(
 async fn end_of(
     shard: Rc<Shard>,
     partition: Rc<Partition>,
-    (current, requested): (i32, i32),
+    (current, requested, received): (i32, i32, Nanos),
 ) -> Result<(i32, i64), ErrorCode> {
     partition.check_epoch(current)?;
     let Some(requested) = LeaderEpoch::new(requested) else { return Ok((-1, -1)) };
-    // The consumer may have read from a newer leader. It would take `(-1, -1)` or an end below its
-    // position for a truncation, and move back or apply `auto.offset.reset`.
-    if partition.may_epoch_end_later(requested.get())
-        && !partition.was_leader_at(&shard, shard.world.now()).await
-        && !mutation::on(Bug::ReplacedLeaderRejectsEpoch)
-    {
-        return Err(ErrorCode::NotLeaderOrFollower);
-    }
     if Some(requested) >= partition.log.last_epoch() && partition.is_completing_copy(&shard) {
         return Err(ErrorCode::LeaderNotAvailable);
     }
     let found = partition.epoch_end_in_any_tier(&shard, requested).await?;
+    // The consumer may have read from a newer leader. It would take `(-1, -1)` or an end below its
+    // position for a truncation, and move back or apply `auto.offset.reset`.
+    if partition.may_epoch_end_later(requested.get(), found)
+        && !partition.was_leader_at(&shard, received).await
+        && !mutation::on(Bug::ReplacedLeaderRejectsEpoch)
+    {
+        return Err(ErrorCode::NotLeaderOrFollower);
+    }
     Ok(found.map_or((-1, -1), |(epoch, end)| (epoch.get(), end.get())))
 }
