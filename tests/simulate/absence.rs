@@ -1,6 +1,6 @@
 //! Tests for a broker that misses metadata updates for a while and then receives them all at once.
 
-mod epoch_ends;
+pub(crate) mod epoch_ends;
 mod metadata_changes;
 
 use std::time::Duration;

@@ -16,14 +16,18 @@ use crate::load::connect;
 use crate::machines::{ClusterNode, NATIVE, coordinators};
 
 /// Sends one OffsetForLeaderEpoch request for `epochs` of partition 0, and returns the error codes.
-async fn epoch_errors(connection: &RawConnection, epochs: &[i32]) -> Vec<ErrorCode> {
+pub(crate) async fn epoch_errors(
+    connection: &RawConnection,
+    topic: &str,
+    epochs: &[i32],
+) -> Vec<ErrorCode> {
     let query = |&leader_epoch: &i32| OffsetForLeaderPartition {
         partition: 0,
         current_leader_epoch: -1,
         leader_epoch,
     };
     let partitions = epochs.iter().map(query).collect();
-    let topics = vec![OffsetForLeaderTopic { topic: TOPIC, partitions }];
+    let topics = vec![OffsetForLeaderTopic { topic, partitions }];
     let request = OffsetForLeaderEpochRequest { topics, replica_id: -1 };
     let response = connection.call(&request, 4, TIMEOUT).await.expect("the broker responds");
     let body = response.decode::<OffsetForLeaderEpochResponse<'_>>().expect("a response");
@@ -43,7 +47,7 @@ fn leader_that_an_unclean_election_may_have_replaced_resets_no_consumer() {
         let cluster = connect(&fixture.world, false).await;
         let kafka = RawConnection::open(&cluster, 3).await.expect("it serves");
         let errors = async || {
-            [fetch_error(&peer, partition, 2).await, epoch_errors(&kafka, &[1_000]).await[0]]
+            [fetch_error(&peer, partition, 2).await, epoch_errors(&kafka, TOPIC, &[1_000]).await[0]]
         };
         for id in [1, 2, 4] {
             fixture.sim.end_process(ClusterNode::broker(id).machine());
@@ -80,13 +84,16 @@ fn replaced_leader_does_not_report_an_epoch_end_that_its_successor_has_not_confi
         let (net, absent) = (fixture.sim.net(), ABSENT_BROKER.machine());
         net.set_cut(ClusterNode::broker(2).machine(), absent, true);
         fixture.until(0, |it| it.leader == Some(3)).await;
-        assert_eq!(epoch_errors(&connection, &[previous]).await, [ErrorCode::None]);
+        assert_eq!(epoch_errors(&connection, TOPIC, &[previous]).await, [ErrorCode::None]);
         for coordinator in coordinators() {
             net.set_cut(absent, coordinator.machine(), true);
             net.set_cut(coordinator.machine(), absent, true);
         }
         fixture.until(0, |it| it.leader == Some(2)).await;
-        assert_eq!(epoch_errors(&connection, &[previous]).await, [ErrorCode::NotLeaderOrFollower]);
+        assert_eq!(
+            epoch_errors(&connection, TOPIC, &[previous]).await,
+            [ErrorCode::NotLeaderOrFollower]
+        );
     });
 }
 
@@ -99,7 +106,7 @@ fn leader_reports_a_confirmed_epoch_end_while_the_coordinators_are_down() {
         fixture.world.sleep(SLOW).await;
         coordinators().for_each(|it| fixture.sim.end_process(it.machine()));
         fixture.world.sleep(SLOW).await;
-        assert_eq!(epoch_errors(&connection, &[previous]).await, [ErrorCode::None]);
+        assert_eq!(epoch_errors(&connection, TOPIC, &[previous]).await, [ErrorCode::None]);
     });
 }
 
@@ -119,8 +126,26 @@ fn one_heartbeat_confirms_the_epoch_ends_of_all_partitions_of_a_request() {
         let topic = fixture.admin().describe_topic(TOPIC).await.expect("it is there");
         let previous = topic.partition(0).expect("the first").leader_epoch - 1;
         let since = fixture.world.now();
-        assert_eq!(epoch_errors(&connection, &[previous; 50]).await, [ErrorCode::None; 50]);
+        assert_eq!(epoch_errors(&connection, TOPIC, &[previous; 50]).await, [ErrorCode::None; 50]);
         let took = fixture.world.now().since(since);
         assert!(took < Duration::from_secs(2), "{took:?}");
+    });
+}
+
+#[test]
+fn isolated_leader_reports_no_epoch_end() {
+    run_scenario(1, async |fixture| {
+        let (connection, previous) = fail_over(fixture).await;
+        fixture.until(0, |it| it.leader == Some(3) && it.in_sync.len() == 2).await;
+        fixture.world.sleep(SLOW).await;
+        let errors = async || epoch_errors(&connection, TOPIC, &[previous]).await;
+        assert_eq!(errors().await, [ErrorCode::None]);
+        let (net, absent) = (fixture.sim.net(), ABSENT_BROKER.machine());
+        for other in coordinators().chain([2, 4].map(ClusterNode::broker)) {
+            net.set_cut(absent, other.machine(), true);
+            net.set_cut(other.machine(), absent, true);
+        }
+        fixture.world.sleep(SLOW).await;
+        assert_eq!(errors().await, [ErrorCode::NotLeaderOrFollower]);
     });
 }

@@ -109,7 +109,8 @@ impl Partition {
     /// Whether a newer leader, if there is one, may report a later end of `epoch` than `found`,
     /// the result of [`Self::epoch_end`]. Besides later epochs, it may have records of earlier
     /// ones that this leader never got. That is ruled out if a committed record follows the epoch,
-    /// or if every possible successor has truncated its log to match this one.
+    /// or if every possible successor has truncated its log to match this one. In a mirror, even
+    /// such a successor goes on copying batches of the source's epoch.
     pub(crate) fn may_epoch_end_later(
         &self,
         epoch: i32,
@@ -117,7 +118,8 @@ impl Partition {
     ) -> bool {
         let own = self.epoch().get();
         let is_followed = found.is_some_and(|(_, end)| end.get() < self.high_watermark());
-        epoch > own || epoch < own && !is_followed && !self.do_successors_match()
+        let may_grow = self.mirror().is_some() || !self.do_successors_match();
+        epoch > own || epoch < own && !is_followed && may_grow
     }
 
     /// Like [`Self::epoch_end`], to which an epoch that only the remote tier holds seems to end at

@@ -118,6 +118,9 @@ async fn end_of(
     partition: Rc<Partition>,
     (current, requested, received): (i32, i32, Nanos),
 ) -> Result<(i32, i64), ErrorCode> {
+    if !partition.serves_clients() {
+        return Err(ErrorCode::NotLeaderOrFollower);
+    }
     partition.check_epoch(current)?;
     let Some(requested) = LeaderEpoch::new(requested) else { return Ok((-1, -1)) };
     if Some(requested) >= partition.log.last_epoch() && partition.is_completing_copy(&shard) {

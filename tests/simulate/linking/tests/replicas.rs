@@ -3,6 +3,7 @@
 use client::{CommittedRead, LogPosition};
 
 use super::*;
+use crate::absence::epoch_ends::epoch_errors;
 
 #[test]
 fn an_empty_replica_that_is_elected_uncleanly_does_not_copy_past_a_removed_tombstone() {
@@ -138,5 +139,19 @@ fn a_mirror_that_cannot_create_a_partition_still_copies_its_retention() {
         let configs = new.admin.describe_configs("t").await.unwrap();
         let retention = configs.iter().find(|it| it.name == "retention.ms").unwrap();
         assert_eq!(retention.value.as_deref(), Some("-1"));
+    });
+}
+
+#[test]
+fn a_leader_that_may_have_been_replaced_does_not_report_where_the_copied_epoch_ends() {
+    play(&[], async |_, new| {
+        let leader = new.leader().await;
+        let connection = RawConnection::open(&new.cluster, leader).await.unwrap();
+        assert_eq!(epoch_errors(&connection, "t", &[0]).await, [ErrorCode::None]);
+        // The followers have the same log, but one that is elected now copies more of epoch 0.
+        let (net, leader) = (new.machines.sim.net(), ClusterNode::broker(leader).machine());
+        net.set_cut(leader, new.nodes[0].machine(), true);
+        net.set_cut(new.nodes[0].machine(), leader, true);
+        assert_eq!(epoch_errors(&connection, "t", &[0]).await, [ErrorCode::NotLeaderOrFollower]);
     });
 }
