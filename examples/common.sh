@@ -54,15 +54,7 @@ check() {
 install_tools() {
     step "Installing $* under target/tools, unless already installed"
     local tool packages=jq:jq
-    for tool; do
-        case $tool in
-        examples_java | debezium | hdfs | spark) packages+=" javac:default-jdk-headless mvn:maven" ;;&
-        examples_python | spark) packages+=" python3:python3" ;;
-        examples_node) packages+=" node:nodejs npm:npm" ;;
-        examples_go) packages+=" go:golang-go" ;;
-        examples_rust) packages+=" c++:build-essential make:make" ;;
-        esac
-    done
+    [[ " $* " != *" examples_rust "* ]] || packages+=" c++:build-essential make:make"
     PACKAGES=$packages "$root/ci/tools" "$@" 2>&1 | indent
     for tool; do [ -e "$tools/$tool.stamp" ] || fail "$tool could not be installed: see above"; done
 }

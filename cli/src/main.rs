@@ -36,7 +36,6 @@ mod commands {
 /// Code that the subcommands share. It imports no subcommand (`ci/src/layers.rs`).
 mod support {
     pub(crate) mod advertised;
-    pub(crate) mod allocator;
     pub(crate) mod args;
     pub(crate) mod client_summary;
     pub(crate) mod command_line;
@@ -107,13 +106,12 @@ use crate::commands::token::{self, TokenCommand};
 use crate::commands::topic::{self, TopicCommand};
 use crate::commands::transaction::{self, TransactionCommand};
 use crate::commands::user::{self, UserCommand};
-use crate::support::allocator::Allocator;
 use crate::support::command_line;
 use crate::support::error::CliError;
 use crate::support::print::UntilClosed;
 
 #[global_allocator]
-static ALLOCATOR: Allocator = Allocator;
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// A Kafka-compatible streaming broker that acknowledges a record only once it is on disk.
 #[derive(Debug, Parser)]

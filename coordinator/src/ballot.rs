@@ -72,7 +72,7 @@ impl BallotFile {
     /// Atomically and durably replaces the file with one that has `ballot` in every copy.
     pub(crate) async fn create(world: &World, path: &Path, ballot: &Ballot) -> io::Result<()> {
         let mut bytes = vec![0; FILE_BYTES];
-        for (copy, block) in bytes.chunks_exact_mut(BLOCK_BYTES).enumerate() {
+        for (copy, block) in bytes.as_chunks_mut::<BLOCK_BYTES>().0.iter_mut().enumerate() {
             // Sequence 0 in the first pair and 1 in the second, as if the ballot had been written
             // twice.
             block.copy_from_slice(&encode(ballot, copy as u64 / 2));

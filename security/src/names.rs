@@ -77,12 +77,11 @@ fn text(tag: u8, contents: &[u8]) -> Option<String> {
         UTF8 | PRINTABLE | IA5 => Some(String::from_utf8_lossy(contents).into_owned()),
         TELETEX => Some(contents.iter().copied().map(char::from).collect()),
         BMP => {
-            let units = contents.chunks_exact(2).map(|it| u16::from_be_bytes([it[0], it[1]]));
+            let units = contents.as_chunks().0.iter().copied().map(u16::from_be_bytes);
             Some(char::decode_utf16(units).map(|it| it.unwrap_or('\u{fffd}')).collect())
         }
         UNIVERSAL => {
-            let points = contents.chunks_exact(4);
-            let points = points.map(|it| u32::from_be_bytes([it[0], it[1], it[2], it[3]]));
+            let points = contents.as_chunks().0.iter().copied().map(u32::from_be_bytes);
             Some(points.map(|it| char::from_u32(it).unwrap_or('\u{fffd}')).collect())
         }
         _ => None,

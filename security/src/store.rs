@@ -9,7 +9,7 @@
 use std::num::NonZeroU32;
 
 use aes::cipher::block_padding::Pkcs7;
-use aes::cipher::{BlockDecryptMut, KeyIvInit};
+use aes::cipher::{BlockModeDecrypt, KeyIvInit};
 use aes::{Aes128, Aes192, Aes256};
 use ring::pbkdf2;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
@@ -216,10 +216,13 @@ fn decrypt(mut algorithm: &[u8], sealed: &[u8], password: &str) -> Result<Vec<u8
     plain.ok_or(StoreError::Password)
 }
 
-fn unseal<C: BlockDecryptMut + KeyIvInit>(key: &[u8], iv: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
+fn unseal<C: BlockModeDecrypt + KeyIvInit>(
+    key: &[u8],
+    iv: &[u8],
+    sealed: &[u8],
+) -> Option<Vec<u8>> {
     let mut plain = sealed.to_vec();
-    let bytes =
-        C::new_from_slices(key, iv).ok()?.decrypt_padded_mut::<Pkcs7>(&mut plain).ok()?.len();
+    let bytes = C::new_from_slices(key, iv).ok()?.decrypt_padded::<Pkcs7>(&mut plain).ok()?.len();
     plain.truncate(bytes);
     Some(plain)
 }

@@ -133,8 +133,8 @@ impl Clock {
     fn advance_within(&self, now: Nanos, seconds: f64, lead: Duration) -> Nanos {
         let (now, cost) = (nanos(now), (seconds * 1e9) as u64);
         let limit = now.saturating_add(cost).saturating_add(lead.as_nanos() as u64);
-        let advance = |time: u64| Some(time.max(now).saturating_add(cost).min(limit));
-        let (Ok(before) | Err(before)) = self.0.fetch_update(Relaxed, Relaxed, advance);
+        let advance = |time: u64| time.max(now).saturating_add(cost).min(limit);
+        let before = self.0.update(Relaxed, Relaxed, advance);
         Nanos::ZERO + Duration::from_nanos(before.max(now))
     }
 }

@@ -161,7 +161,7 @@ fn decompression_is_bounded_per_request_and_the_rest_can_be_retried() {
         let body = (0..BATCHES).fold(head.i32(BATCHES), |body, _| body.i32(0).block(&batch));
         let response = wire.call(tests::wire::PRODUCE, 3, &body).unwrap();
         // After the topic: index, error code, base offset and append time of each partition.
-        let partitions = response.remaining()[10 + topic.len()..].chunks_exact(22);
+        let partitions = response.remaining()[10 + topic.len()..].as_chunks::<22>().0.iter();
         let codes: Vec<_> = partitions.map(|it| i16::from_be_bytes([it[4], it[5]])).collect();
         let appended = codes.iter().take_while(|code| **code == 0).count();
         assert!((50..150).contains(&appended), "{topic}: {appended}");

@@ -2,12 +2,6 @@
 //!
 //! Each row of the table of limits has a test here, prefixed with the row's id (such as `s21`).
 //! `BROKER=kafka` runs the protocol tests against Apache Kafka.
-#![expect(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::print_stdout,
-    reason = "test helpers may panic and print like tests"
-)]
 
 mod acks_zero;
 mod acls;

@@ -116,7 +116,7 @@ def validation(rig):
 def occupy_the_shard(rig, variable):
     """Stalls the shard's thread for 0.4 s with `slow_getpeername.c`. No request does so reliably."""
     library, trigger = rig.dir / "slow_getpeername.so", rig.dir / "trigger"
-    require("cc", "-shared", "-fPIC", "-o", library, pathlib.Path(__file__).with_name("slow_getpeername.c"))
+    require("cc", "-std=gnu23", "-shared", "-fPIC", "-o", library, pathlib.Path(__file__).with_name("slow_getpeername.c"))
     broker = rig.broker(wrapper=["env", f"LD_PRELOAD={library}", f"{variable}={trigger}"])
     rig.topic()
     with rig.victims():

@@ -159,7 +159,7 @@ fn console() -> Client {
 fn go(name: &str) -> Client {
     let program = paths::tools().join("go/clients");
     let there = program.is_file();
-    Client::new(name, program, &[name]).needing(&[("Go client (Go 1.21 or newer)", there)])
+    Client::new(name, program, &[name]).needing(&[("Go client (Go 1.27 or newer)", there)])
 }
 
 fn kafkajs() -> Client {

@@ -1,5 +1,4 @@
 //! Tests the native protocol over real sockets: every request kind, both valid and malformed.
-#![expect(clippy::unwrap_used, reason = "test helpers may panic like tests")]
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -6,8 +6,6 @@
 //! replica is read as the leader and compared with a model ([`verify`]). Every fourth seed also
 //! runs a schedule in which whole clusters are lost and recovered ([`disaster`]).
 
-#![expect(clippy::panic, reason = "any violation ends the run and reports the seed")]
-
 #[cfg(test)]
 mod absence;
 mod availability;

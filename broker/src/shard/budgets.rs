@@ -143,7 +143,7 @@ impl QuotaBudget {
         let after = |paid: u64| paid.max(now).saturating_add(time);
         let before = bucket
             .paid
-            .fetch_update(order, order, |paid| should_charge(wait(paid)).then(|| after(paid)));
+            .try_update(order, order, |paid| should_charge(wait(paid)).then(|| after(paid)));
         match before {
             Ok(before) => (wait(after(before)), true),
             Err(before) => (wait(before), false),

@@ -86,7 +86,7 @@ struct LogGate(AtomicU64);
 impl LogGate {
     fn pass(&self, now: Nanos) -> bool {
         let next = |earliest| (now.get() >= earliest).then(|| (now + LOG_INTERVAL).get());
-        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
+        self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
     }
 }
 

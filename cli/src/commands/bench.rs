@@ -334,7 +334,7 @@ pub(crate) fn run(command: BenchCommand, out: &mut impl Write) -> Result<(), Cli
         None => {}
     }
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
+    table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
     for (name, value) in row.table() {
         table.add_row([name.to_owned(), value]);
     }

@@ -381,7 +381,7 @@ impl<'a> Run<'a> {
             encoded.map_err(|what| CliError::Encode { number: self.sent + 1, what })
         };
         let key = encode(RecordPart::Key, key.or(self.args.key.as_deref().map(str::as_bytes)))?;
-        let value = encode(RecordPart::Value, Some(value).filter(|_| !is_null))?;
+        let value = encode(RecordPart::Value, (!is_null).then_some(value))?;
         self.send(Record {
             key: key.as_deref(),
             value: value.as_deref(),

@@ -68,7 +68,7 @@ fn manifest(bytes: &[u8], out: &mut impl Write) -> io::Result<()> {
 }
 
 fn superblocks(bytes: &[u8], out: &mut impl Write) -> io::Result<()> {
-    for (copy, block) in bytes.chunks_exact(BLOCK).enumerate() {
+    for (copy, block) in bytes.as_chunks::<BLOCK>().0.iter().enumerate() {
         match superblock::parse(block, u32_at(block, 40)) {
             Ok(found) => writeln!(
                 out,
@@ -194,7 +194,7 @@ fn show_entry(entry: &Entry<'_>, out: &mut impl Write) -> io::Result<()> {
 }
 
 fn pages(bytes: &[u8], out: &mut impl Write) -> io::Result<()> {
-    for (number, page) in bytes.chunks_exact(BLOCK).enumerate() {
+    for (number, page) in bytes.as_chunks::<BLOCK>().0.iter().enumerate() {
         let topic: [u8; 16] = page[16..32].try_into().expect("a page is a block");
         let (partition, base) = (u32_at(page, 32).cast_signed(), u64_at(page, 40).cast_signed());
         match index::parse(page, number, (topic, partition, base)) {

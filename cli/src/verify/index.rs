@@ -55,7 +55,7 @@ pub(super) fn check(
         report.add_finding(subject.path, None, what);
     }
     let mut covered = 0;
-    for (number, page) in file.chunks_exact(BLOCK).enumerate() {
+    for (number, page) in file.as_chunks::<BLOCK>().0.iter().enumerate() {
         let at = (number * BLOCK) as u64;
         // Skip preallocated space and pages that the broker does not use.
         if number >= expected

@@ -298,7 +298,7 @@ impl Replica {
             segment.end = segment.end.max(extent.next);
             self.recorded.log_end = self.recorded.log_end.max(extent.next);
             let mut end = extent.first;
-            for batch in headers.chunks_exact(BATCH_HEADER_BYTES) {
+            for batch in headers.as_chunks::<BATCH_HEADER_BYTES>().0 {
                 self.note_epoch(&header(batch), &mut end);
             }
         }

@@ -1,10 +1,10 @@
 module corelog/tests/opentelemetry
 
-go 1.26.0
+go 1.27.0
 
 require (
-	github.com/twmb/franz-go v1.22.4
-	go.opentelemetry.io/collector/pdata v1.71.0
+	github.com/twmb/franz-go v1.22.5
+	go.opentelemetry.io/collector/pdata v1.73.0
 )
 
 require (
@@ -14,7 +14,7 @@ require (
 	github.com/modern-go/concurrent v0.0.0-20180306012644-bacd9c7ef1dd // indirect
 	github.com/modern-go/reflect2 v1.0.3-0.20250322232337-35a7c28c31ee // indirect
 	github.com/pierrec/lz4/v4 v4.1.34 // indirect
-	github.com/twmb/franz-go/pkg/kmsg v1.15.2 // indirect
-	go.opentelemetry.io/collector/featuregate v1.71.0 // indirect
+	github.com/twmb/franz-go/pkg/kmsg v1.15.3 // indirect
+	go.opentelemetry.io/collector/featuregate v1.73.0 // indirect
 	go.uber.org/multierr v1.11.0 // indirect
 )

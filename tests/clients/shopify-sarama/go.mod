@@ -1,6 +1,6 @@
 module shopify-sarama
 
-go 1.19
+go 1.27.0
 
 require github.com/Shopify/sarama v1.38.1
 

@@ -264,7 +264,7 @@ fn validation_bounds_the_decompression_of_one_request() {
     wire.stream.set_read_timeout(Some(std::time::Duration::from_secs(120))).unwrap();
     let response = wire.call(PRODUCE, 3, &body).unwrap();
     // After the topic: index, error code, base offset and append time of each partition.
-    let partitions = response.remaining()[11..].chunks_exact(22);
+    let partitions = response.remaining()[11..].as_chunks::<22>().0.iter();
     let codes: Vec<_> =
         partitions.map(|it| i64::from(i16::from_be_bytes([it[4], it[5]]))).collect();
     let appended = codes.iter().take_while(|code| **code == 0).count();

@@ -1,6 +1,6 @@
 module corelog/tests/coredns
 
-go 1.24.0
+go 1.27.0
 
 require github.com/coredns/coredns v1.13.1
 

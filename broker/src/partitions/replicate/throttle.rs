@@ -82,9 +82,8 @@ impl ReplicationThrottle {
         for (until, rate) in self.limits(now, follower, rates) {
             let cost = u128::from(bytes as u64) * 1_000_000_000 / u128::from(rate.max(1));
             let cost = u64::try_from(cost).unwrap_or(u64::MAX);
-            let advance = |until: u64| Some(until.max(now.get()).saturating_add(cost));
-            // Cannot fail: the closure always returns `Some`.
-            let _before = until.fetch_update(Ordering::Relaxed, Ordering::Relaxed, advance);
+            let advance = |until: u64| until.max(now.get()).saturating_add(cost);
+            until.update(Ordering::Relaxed, Ordering::Relaxed, advance);
         }
     }
 

@@ -28,7 +28,7 @@ impl LogLimiter {
     pub(crate) fn allows(&self, key: impl Hash, now: Nanos, interval: Duration) -> bool {
         let slot = usize::try_from(self.hasher.hash_one(key) % SLOTS as u64).unwrap_or(0);
         let next = |from| (from <= now.get()).then(|| (now + interval).get());
-        self.allowed_from[slot].fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
+        self.allowed_from[slot].try_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
     }
 }
 

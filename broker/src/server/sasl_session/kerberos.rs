@@ -12,6 +12,7 @@ use crate::shard::listener::ListenerState;
 const REPLAY_CACHE: &str = "kerberos-replay-cache";
 
 /// `user` is the name for the log if `work` fails.
+#[expect(clippy::result_large_err, reason = "called a few times per authentication")]
 async fn call_library<T: Send + 'static>(
     shard: &Shard,
     user: &str,

@@ -242,7 +242,7 @@ fn print_summary(json: &Value, out: &mut impl Write) -> std::io::Result<()> {
         value.map_or(Ok(()), |value| writeln!(out, " {name:<18}{value}"))?;
     }
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING);
+    table.load_style(presets::NOTHING);
     table.set_header(["latency in ms", "mean", "p50", "p95", "p99", "p99.9", "max"]);
     let latencies = [
         ("publish", "Publish", 1.0),

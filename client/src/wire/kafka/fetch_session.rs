@@ -161,7 +161,7 @@ impl FetchSession<'_> {
             for result in &topic.partitions {
                 let Some(it) = known.partitions.get_mut(&result.partition_index) else { continue };
                 let ends = (result.high_watermark, result.last_stable_offset);
-                it.ends = Some(ends).filter(|_| !result.error_code.is_error());
+                it.ends = (!result.error_code.is_error()).then_some(ends);
                 let Some(position) = it.position.take() else { continue };
                 let aborted =
                     result.aborted_transactions.iter().flatten().map(|it| AbortedTransaction {

@@ -303,8 +303,8 @@ fn apply_torn_write(
         for sector in 0..SECTORS {
             let range = sector * SECTOR_BYTES..(sector + 1) * SECTOR_BYTES;
             if rng.chance(plan.garbage) {
-                for word in torn[range].chunks_exact_mut(8) {
-                    word.copy_from_slice(&rng.next().to_le_bytes());
+                for word in torn[range].as_chunks_mut::<8>().0 {
+                    *word = rng.next().to_le_bytes();
                 }
                 changed = true;
             } else if survive == 1.0 || rng.chance(survive) {

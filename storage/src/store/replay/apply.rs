@@ -401,7 +401,7 @@ impl Replay {
         if !self.is_reflected(run.log, at) && self.begin_run(&log, run, at, report) {
             log.with_state_mut(|state| {
                 let mut position = start;
-                for header_bytes in headers.chunks_exact(HEADER_BYTES) {
+                for header_bytes in headers.as_chunks::<HEADER_BYTES>().0 {
                     let Some(header) = BatchHeader::peek(header_bytes) else { return };
                     let Some(bytes) = batch_bytes(header).map(|it| it as u32) else { return };
                     let placement = BatchPlacement {

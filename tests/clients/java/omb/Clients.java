@@ -1,4 +1,3 @@
-import com.fasterxml.jackson.databind.JsonNode;
 import java.io.IOException;
 import java.io.StringReader;
 import java.nio.ByteBuffer;
@@ -30,6 +29,7 @@ import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.errors.RetriableException;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
+import tools.jackson.databind.JsonNode;
 
 /**
  * The topic, producers and consumer group of one workload on one broker. They stay connected
@@ -61,7 +61,7 @@ final class Clients {
         var only = Map.of("topics", "1", "subscriptionsPerTopic", "1", "keyDistributor", "NO_KEY",
                 "consumerBacklogSizeGB", "0", "useRandomizedPayloads", "true");
         only.forEach((key, value) -> {
-            if (!workload.required(key).asText().equals(value)) {
+            if (!workload.required(key).asString().equals(value)) {
                 throw new IllegalArgumentException(key + " must be " + value);
             }
         });
@@ -104,7 +104,7 @@ final class Clients {
         TimeUnit.SECONDS.sleep(warmUp);
 
         Map<String, Object> result = new LinkedHashMap<>();
-        result.put("workload", workload.required("name").asText());
+        result.put("workload", workload.required("name").asString());
         result.put("driver", "Java clients");
         result.put("messageSize", number("messageSize"));
         result.put("topics", 1);
@@ -237,7 +237,7 @@ final class Clients {
 
     private static Properties properties(JsonNode driver, String section) throws IOException {
         Properties properties = new Properties();
-        properties.load(new StringReader(driver.path(section).asText("")));
+        properties.load(new StringReader(driver.path(section).asString("")));
         return properties;
     }
 

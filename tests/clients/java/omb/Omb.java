@@ -1,11 +1,11 @@
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.ObjectMapper;
-import com.fasterxml.jackson.dataformat.yaml.YAMLMapper;
 import java.io.BufferedReader;
 import java.io.File;
 import java.io.InputStreamReader;
 import java.util.HashMap;
 import java.util.Map;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.ObjectMapper;
+import tools.jackson.dataformat.yaml.YAMLMapper;
 
 /**
  * Runs workloads of the OpenMessaging Benchmark (OMB) with Kafka's Java clients, for bench/scripts/omb.
@@ -31,14 +31,14 @@ public class Omb {
         BufferedReader input = new BufferedReader(new InputStreamReader(System.in));
         for (String line = input.readLine(); line != null; line = input.readLine()) {
             JsonNode request = json.readTree(line);
-            String bootstrap = request.required("bootstrap").asText();
+            String bootstrap = request.required("bootstrap").asString();
             Map<String, Object> response = Map.of();
-            switch (request.required("command").asText()) {
+            switch (request.required("command").asString()) {
                 case "open" -> open.put(bootstrap, new Clients(
                         bootstrap,
-                        request.required("topic").asText(),
-                        yaml.readTree(new File(request.required("workload").asText())),
-                        yaml.readTree(new File(request.required("driver").asText()))));
+                        request.required("topic").asString(),
+                        yaml.readTree(new File(request.required("workload").asString())),
+                        yaml.readTree(new File(request.required("driver").asString()))));
                 case "run" -> response = open.get(bootstrap).run(
                         json.treeToValue(request.required("pids"), String[].class),
                         request.required("warmUp").asInt(),

@@ -18,9 +18,9 @@
       <version>2.2.2</version>
     </dependency>
     <dependency>
-      <groupId>com.fasterxml.jackson.dataformat</groupId>
+      <groupId>tools.jackson.dataformat</groupId>
       <artifactId>jackson-dataformat-yaml</artifactId>
-      <version>2.21.7</version>
+      <version>3.3.0</version>
     </dependency>
     <dependency>
       <groupId>org.slf4j</groupId>
