@@ -6,8 +6,8 @@ use std::rc::Rc;
 
 use metadata::remote::Entry;
 use protocol::{ErrorCode, LeaderEpoch, Offset};
-use runtime::TaskClass;
 use runtime::sync::Notify;
+use runtime::{Nanos, TaskClass};
 use storage::ReadError;
 
 use super::Partition;
@@ -106,20 +106,27 @@ impl Partition {
         self.log.epoch_end(epoch).or_else(|| Some((last()?, self.log.log_end_offset())))
     }
 
-    /// Whether a newer leader, if there is one, may report a later end of `epoch` than `found`,
-    /// the result of [`Self::epoch_end`]. Besides later epochs, it may have records of earlier
-    /// ones that this leader never got. That is ruled out if a committed record follows the epoch,
-    /// or if every possible successor has truncated its log to match this one. In a mirror, even
-    /// such a successor goes on copying batches of the source's epoch.
-    pub(crate) fn may_epoch_end_later(
+    /// Whether no newer leader can have reported a later end of `epoch` than `found`, the result of
+    /// [`Self::epoch_end`], before `time`. May wait for the controller or the followers.
+    ///
+    /// Besides later epochs, a newer leader may have records of earlier ones that this leader never
+    /// got. That is ruled out if a committed record follows the epoch, or if every possible
+    /// successor has truncated its log to match this one. In a mirror, even such a successor goes
+    /// on copying batches of the source's epoch, so it must still have been a follower at `time`.
+    pub(crate) async fn confirm_epoch_end(
         &self,
+        shard: &Shard,
         epoch: i32,
         found: Option<(LeaderEpoch, Offset)>,
+        time: Nanos,
     ) -> bool {
         let own = self.epoch().get();
         let is_followed = found.is_some_and(|(_, end)| end.get() < self.high_watermark());
-        let may_grow = self.mirror().is_some() || !self.do_successors_match();
-        epoch > own || epoch < own && !is_followed && may_grow
+        let has_all_records = epoch == own || epoch < own && self.do_successors_match();
+        epoch <= own && is_followed
+            || has_all_records && self.mirror().is_none()
+            || self.was_leader_at(shard, time).await
+            || has_all_records && self.did_successors_follow_at(shard, time).await
     }
 
     /// Like [`Self::epoch_end`], to which an epoch that only the remote tier holds seems to end at

@@ -22,7 +22,7 @@ use storage::{CompactionBounds, LogObserver};
 use super::Partition;
 use crate::partitions::commit_point::CommitPoint;
 use crate::partitions::replicate::compaction::FollowerCompaction;
-use crate::partitions::replicate::feed::Feed;
+use crate::partitions::replicate::feed::{CONFIRMS_LEADER_FOR, Feed};
 use crate::partitions::replicate::leader::{CommittedIsr, IsrRequest, Leader, PeerIdentity};
 use crate::partitions::replicate::log_bounds::{FollowerPosition, LogMatch};
 use crate::shard::Shard;
@@ -511,6 +511,24 @@ impl Partition {
         false
     }
 
+    /// Whether every replica that a clean election can choose fetched from this broker after
+    /// `time`. Unlike [`Self::was_leader_at`], this needs no controller.
+    #[cold]
+    pub(super) async fn did_successors_follow_at(&self, shard: &Shard, time: Nanos) -> bool {
+        shard.world.sleep_until(time + CONFIRMS_LEADER_FOR).await;
+        self.serves_clients() && self.do_successors_confirm(shard.world.now())
+    }
+
+    fn do_successors_confirm(&self, now: Nanos) -> bool {
+        self.replicas.get().is_none_or(|replicas| {
+            let feeds = replicas.feeds.borrow();
+            replicas.leader.borrow().successors().all(|broker| {
+                let mut feeds = feeds.iter().filter_map(Weak::upgrade);
+                feeds.any(|it| it.confirms_leader(broker, self.id, now))
+            })
+        })
+    }
+
     /// Returns true if other replicas must acknowledge commits and could take over as leader.
     pub(crate) fn has_other_in_sync_replicas(&self) -> bool {
         self.replicas.get().is_some_and(|it| it.leader.borrow().has_other_in_sync_replicas())
@@ -521,18 +539,10 @@ impl Partition {
     pub(crate) fn is_leadership_uncertain(&self, shard: &Shard) -> bool {
         let Some(replicas) = self.replicas.get() else { return false };
         let (now, followers) = (shard.world.now(), &shard.replication.followers);
-        let confirms = |broker| {
-            let feeds = replicas.feeds.borrow();
-            feeds
-                .iter()
-                .filter_map(Weak::upgrade)
-                .any(|it| it.confirms_leader(broker, self.id, now))
-        };
         self.is_isolated.get()
-            || replicas.leader.borrow().successors().any(|broker| {
-                followers.is_lease_expired(now)
-                    || followers.may_have_stale_metadata(now) && !confirms(broker)
-            })
+            || followers.is_lease_expired(now)
+                && replicas.leader.borrow().successors().next().is_some()
+            || followers.may_have_stale_metadata(now) && !self.do_successors_confirm(now)
     }
 
     /// Returns true if this broker leads the partition and is not isolated.

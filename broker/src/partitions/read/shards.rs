@@ -273,15 +273,15 @@ async fn read_partition(
     let visible = partition.visible(fetch.committed);
     // All partitions of a request share `budget.deadline`, so they wait for one heartbeat together
     // instead of one each.
-    let is_leader =
-        || Box::pin(partition.was_leader_at(shard, shard.world.now().min(budget.deadline)));
+    let since = || shard.world.now().min(budget.deadline);
+    let is_leader = || Box::pin(partition.was_leader_at(shard, since()));
     if fetch.last_fetched_epoch >= 0
         && let Some(result) = partition.check_divergence(shard, fetch)
     {
+        let (epoch, found) = (fetch.last_fetched_epoch, result.diverging);
         if partition.may_have_been_replaced(shard)
             || partition.is_completing_copy(shard)
-            || partition.may_epoch_end_later(fetch.last_fetched_epoch, result.diverging)
-                && !is_leader().await
+            || !Box::pin(partition.confirm_epoch_end(shard, epoch, found, since())).await
         {
             return PartitionFetchResult::error(ErrorCode::NotLeaderOrFollower);
         }

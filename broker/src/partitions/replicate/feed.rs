@@ -36,7 +36,7 @@ const DISK_TIME_MAX: Duration = Duration::from_millis(20);
 const CONNECTED_WITHIN: Duration = Duration::from_millis(1_500);
 /// How long a follower's request shows that the follower has no other leader. The controller can
 /// replace a leader 1.5 s after the leader was isolated.
-const CONFIRMS_LEADER_FOR: Duration = Duration::from_secs(1);
+pub(crate) const CONFIRMS_LEADER_FOR: Duration = Duration::from_secs(1);
 
 /// A partition and the offset up to which it has been sent to the follower.
 struct Reader {

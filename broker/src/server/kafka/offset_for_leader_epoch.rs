@@ -129,8 +129,7 @@ async fn end_of(
     let found = partition.epoch_end_in_any_tier(&shard, requested).await?;
     // The consumer may have read from a newer leader. It would take `(-1, -1)` or an end below its
     // position for a truncation, and move back or apply `auto.offset.reset`.
-    if partition.may_epoch_end_later(requested.get(), found)
-        && !partition.was_leader_at(&shard, received).await
+    if !partition.confirm_epoch_end(&shard, requested.get(), found, received).await
         && !mutation::on(Bug::ReplacedLeaderRejectsEpoch)
     {
         return Err(ErrorCode::NotLeaderOrFollower);

@@ -148,10 +148,26 @@ fn a_leader_that_may_have_been_replaced_does_not_report_where_the_copied_epoch_e
         let leader = new.leader().await;
         let connection = RawConnection::open(&new.cluster, leader).await.unwrap();
         assert_eq!(epoch_errors(&connection, "t", &[0]).await, [ErrorCode::None]);
-        // The followers have the same log, but one that is elected now copies more of epoch 0.
+        let own = new.admin.describe_topic("t").await.unwrap().partitions[0].leader_epoch;
+        // The followers have the same log, but one that is elected now copies more of the source.
         let (net, leader) = (new.machines.sim.net(), ClusterNode::broker(leader).machine());
-        net.set_cut(leader, new.nodes[0].machine(), true);
-        net.set_cut(new.nodes[0].machine(), leader, true);
-        assert_eq!(epoch_errors(&connection, "t", &[0]).await, [ErrorCode::NotLeaderOrFollower]);
+        for other in new.nodes.iter().map(|it| it.machine()).filter(|it| *it != leader) {
+            net.set_cut(leader, other, true);
+            net.set_cut(other, leader, true);
+        }
+        let errors = epoch_errors(&connection, "t", &[0, own]).await;
+        assert_eq!(errors, [ErrorCode::NotLeaderOrFollower; 2]);
+    });
+}
+
+#[test]
+fn a_leader_reports_where_the_copied_epoch_ends_while_the_coordinators_are_down() {
+    play(&[], async |_, new| {
+        let connection = RawConnection::open(&new.cluster, new.leader().await).await.unwrap();
+        new.machines.sim.end_process(new.nodes[0].machine());
+        for _ in 0..3 {
+            assert_eq!(epoch_errors(&connection, "t", &[0; 20]).await, [ErrorCode::None; 20]);
+            new.world.sleep(5 * SECOND).await;
+        }
     });
 }
