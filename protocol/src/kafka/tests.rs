@@ -109,18 +109,14 @@ fn encoding_of_every_field_type_matches_the_oracle() {
         Metadata MetadataRequest MetadataResponse;
         OffsetCommit OffsetCommitRequest OffsetCommitResponse, skip "commit_timestamp";
         JoinGroup JoinGroupRequest JoinGroupResponse;
-        ApiVersions ApiVersionsRequest ApiVersionsResponse, skip "cluster_id" "node_id";
+        ApiVersions ApiVersionsRequest ApiVersionsResponse;
         CreateTopics CreateTopicsRequest CreateTopicsResponse;
         ConsumerGroupHeartbeat ConsumerGroupHeartbeatRequest ConsumerGroupHeartbeatResponse;
         DescribeTopicPartitions DescribeTopicPartitionsRequest DescribeTopicPartitionsResponse;
     };
-    // (API, request versions newer than the oracle, response versions newer than the oracle)
-    let newer = [(Api::OffsetCommit, 1, 0), (Api::ApiVersions, 1, 1)];
     for (api, requests, responses) in compared {
-        let missing = newer.iter().find(|(of, ..)| *of == api);
-        let (fewer_requests, fewer_responses) = missing.map_or((0, 0), |one| (one.1, one.2));
         let all = api.current().count();
-        assert_eq!((requests, responses), (all - fewer_requests, all - fewer_responses), "{api}");
+        assert_eq!((requests, responses), (all, all), "{api}");
     }
 }
 

@@ -171,8 +171,10 @@ fn lz4_with(info: FrameInfo, input: &[u8]) -> Vec<u8> {
 #[test]
 fn lz4_writes_standard_frames_and_reads_all_frame_options() {
     let input = text(300_000);
-    let ours = packed(Compression::Lz4, &input);
-    assert_eq!(ours[..6], [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40]);
+    for length in [0, 100, input.len()] {
+        let ours = packed(Compression::Lz4, &input[..length]);
+        assert_eq!(ours[..6], [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40], "{length} bytes");
+    }
 
     let shapes = [
         FrameInfo::new().block_checksums(true),
