@@ -116,6 +116,8 @@ class Spark(Sql):
         os.environ["SPARK_LOCAL_IP"] = "127.0.0.1"
         self.session = SparkSession.builder.master("local[1]").config(map={
             "spark.driver.extraClassPath": f"{TARGET}/tools/iceberg_readers/jars/*", "spark.log.level": "ERROR",
+            # Iceberg's Arrow needs Netty's unsafe buffers, which are off by default on Java 25.
+            "spark.driver.extraJavaOptions": "--sun-misc-unsafe-memory-access=allow",
             "spark.ui.enabled": "false", "spark.ui.showConsoleProgress": "false"}).getOrCreate().newSession()
         settings = {"": "org.apache.iceberg.spark.SparkCatalog", ".type": "rest", ".uri": url, ".cache-enabled": "false",
                     ".s3.path-style-access": "true", ".client.region": "us-east-1",
