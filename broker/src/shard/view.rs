@@ -120,14 +120,16 @@ impl MoveState {
 impl Shard {
     /// Returns true if the controller elects another replica of `partition` when its leader fails.
     pub(crate) fn has_successor(&self, topic: &Topic, partition: &Partition) -> bool {
-        let allows_unclean = || {
-            let key = topic_key("unclean.leader.election.enable").expect("a known topic setting");
-            let image = self.view.image();
-            let (value, _) = settings::layers(self, &image).topic_value(Some(&topic.configs), key);
-            value.trim().eq_ignore_ascii_case("true")
-        };
         partition.in_sync.len() + partition.eligible.len() > 1
-            || partition.replicas.len() > 1 && allows_unclean()
+            || partition.replicas.len() > 1 && self.allows_unclean_election(topic)
+    }
+
+    /// Returns the value of `unclean.leader.election.enable` for `topic`.
+    pub(crate) fn allows_unclean_election(&self, topic: &Topic) -> bool {
+        let key = topic_key("unclean.leader.election.enable").expect("a known topic setting");
+        let image = self.view.image();
+        let (value, _) = settings::layers(self, &image).topic_value(Some(&topic.configs), key);
+        value.trim().eq_ignore_ascii_case("true")
     }
 
     /// Returns true if this broker is isolated while its metadata lists it as the leader of a

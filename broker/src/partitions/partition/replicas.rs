@@ -511,10 +511,14 @@ impl Partition {
         false
     }
 
-    /// Whether every replica that a clean election can choose fetched from this broker after
-    /// `time`. Unlike [`Self::was_leader_at`], this needs no controller.
+    /// Whether a fetch from every replica that can be elected arrived after `time`. Unlike
+    /// [`Self::was_leader_at`], this needs no controller, but cannot rule out an unclean election.
     #[cold]
     pub(super) async fn did_successors_follow_at(&self, shard: &Shard, time: Nanos) -> bool {
+        let topic = shard.view.image().topic(self.id.topic).cloned();
+        if topic.is_none_or(|it| shard.allows_unclean_election(&it)) {
+            return false;
+        }
         shard.world.sleep_until(time + CONFIRMS_LEADER_FOR).await;
         self.serves_clients() && self.do_successors_confirm(shard.world.now())
     }

@@ -171,3 +171,14 @@ fn a_leader_reports_where_the_copied_epoch_ends_while_the_coordinators_are_down(
         }
     });
 }
+
+#[test]
+fn followers_cannot_confirm_where_the_copied_epoch_ends_if_elections_may_be_unclean() {
+    play(&[], async |_, new| {
+        new.set("unclean.leader.election.enable", "true").await;
+        let connection = RawConnection::open(&new.cluster, new.leader().await).await.unwrap();
+        assert_eq!(epoch_errors(&connection, "t", &[0]).await, [ErrorCode::None]);
+        new.machines.sim.end_process(new.nodes[0].machine());
+        assert_eq!(epoch_errors(&connection, "t", &[0]).await, [ErrorCode::NotLeaderOrFollower]);
+    });
+}
