@@ -523,6 +523,7 @@ impl Partition {
         self.serves_clients() && self.do_successors_confirm(shard.world.now())
     }
 
+    /// Whether every replica that a clean election can choose has just fetched this partition.
     fn do_successors_confirm(&self, now: Nanos) -> bool {
         self.replicas.get().is_none_or(|replicas| {
             let feeds = replicas.feeds.borrow();

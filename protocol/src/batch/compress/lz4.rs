@@ -226,7 +226,7 @@ pub(super) fn compress(input: &[u8], output: &mut Vec<u8>) -> io::Result<()> {
     let frame = FrameInfo::new().block_mode(BlockMode::Independent).block_size(BlockSize::Max64KB);
     let mut encoder = FrameEncoder::with_frame_info(frame, output);
     encoder.write_all(input)?;
-    // Without this, a frame of one block also gets the content size, which costs 8 bytes.
+    // If `finish` writes the first block, it adds the optional 8-byte content size to the header.
     encoder.flush()?;
     encoder.finish().map(|_output| ()).map_err(|error| match error {
         Error::IoError(error) => error,

@@ -149,7 +149,7 @@ fn a_leader_that_may_have_been_replaced_does_not_report_where_the_copied_epoch_e
         let connection = RawConnection::open(&new.cluster, leader).await.unwrap();
         assert_eq!(epoch_errors(&connection, "t", &[0]).await, [ErrorCode::None]);
         let own = new.admin.describe_topic("t").await.unwrap().partitions[0].leader_epoch;
-        // The followers have the same log, but one that is elected now copies more of the source.
+        // A newly elected leader would keep copying from the source and extend the same epoch.
         let (net, leader) = (new.machines.sim.net(), ClusterNode::broker(leader).machine());
         for other in new.nodes.iter().map(|it| it.machine()).filter(|it| *it != leader) {
             net.set_cut(leader, other, true);
@@ -157,6 +157,23 @@ fn a_leader_that_may_have_been_replaced_does_not_report_where_the_copied_epoch_e
         }
         let errors = epoch_errors(&connection, "t", &[0, own]).await;
         assert_eq!(errors, [ErrorCode::NotLeaderOrFollower; 2]);
+    });
+}
+
+#[test]
+fn a_replaced_leader_that_reaches_its_former_followers_does_not_report_the_copied_epoch_end() {
+    play(&[], async |_, new| {
+        let leader = new.leader().await;
+        let connection = RawConnection::open(&new.cluster, leader).await.unwrap();
+        let (net, machine) = (new.machines.sim.net(), ClusterNode::broker(leader).machine());
+        net.set_cut(machine, new.nodes[0].machine(), true);
+        net.set_cut(new.nodes[0].machine(), machine, true);
+        eventually(&new.world, "another leader", async || {
+            let topic = new.admin.describe_topic("t").await.ok();
+            topic.and_then(|it| it.partitions[0].leader).filter(|it| *it != leader).ok_or("none")
+        })
+        .await;
+        assert_eq!(epoch_errors(&connection, "t", &[0]).await, [ErrorCode::NotLeaderOrFollower]);
     });
 }
 
