@@ -28,6 +28,8 @@ const NANOS_PER_FAULT: u64 = 10_000;
 /// The same for a poll that ran mostly in the kernel. A fault takes tens of microseconds if a
 /// hypervisor must first provide the page.
 const NANOS_PER_SLOW_FAULT: u64 = 100_000;
+/// The most nanoseconds of blocked time that one major page fault explains. It reads from a disk.
+const NANOS_PER_MAJOR_FAULT: u64 = 100_000_000;
 /// Other I/O counts as overlapping if it was in flight for one part in this many of a wait.
 const OVERLAP_PARTS: u64 = 4;
 /// A journal write waits for the core before its submission, after its completion, and once more
@@ -501,9 +503,10 @@ pub(crate) fn stall_causes(stall: &Stall) -> [(Cause, u64); 4] {
     let asleep = length - cpu - throttled - preempted;
     let per_fault = if usage.system > cpu / 2 { NANOS_PER_SLOW_FAULT } else { NANOS_PER_FAULT };
     let has_faulted = usage.minor_faults.saturating_mul(per_fault) >= cpu;
+    let has_paged_in = usage.major_faults.saturating_mul(NANOS_PER_MAJOR_FAULT) >= asleep;
     let asleep_cause = match stall.task {
         Some(DISK_SUBMIT) => Cause::Device,
-        Some(_) if usage.major_faults > 0 => Cause::PageFaults,
+        Some(_) if has_paged_in => Cause::PageFaults,
         _ => Cause::Paused,
     };
     // The counters are not read exactly at the ends of the stall, so a small rest is not evidence.
