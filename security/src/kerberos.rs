@@ -48,12 +48,18 @@ pub enum KerberosError {
     /// The client's last message is invalid.
     #[error("the SASL GSSAPI negotiation failed: {0}")]
     Negotiation(String),
+    /// A system call failed, for example when the library read `krb5.conf` with no descriptor left.
+    #[error("the Kerberos library failed: {0}")]
+    System(String),
 }
 
 impl KerberosError {
     /// Whether the broker is at fault, so that the client should try again later.
     pub const fn is_local(&self) -> bool {
-        matches!(self, Self::Library(_) | Self::Keytab { .. } | Self::ReplayCache(..))
+        matches!(
+            self,
+            Self::Library(_) | Self::Keytab { .. } | Self::ReplayCache(..) | Self::System(_)
+        )
     }
 }
 
@@ -107,7 +113,10 @@ fn keytab_error(path: &Path, service: &str, failure: Failure) -> KerberosError {
 }
 
 fn negotiation_error(failure: Failure) -> KerberosError {
-    KerberosError::Negotiation(failure.text)
+    match failure.is_io {
+        true => KerberosError::System(failure.text),
+        false => KerberosError::Negotiation(failure.text),
+    }
 }
 
 impl Acceptor {
@@ -133,7 +142,10 @@ impl Acceptor {
                 true => KerberosError::ReplayCache(replay_cache.to_owned(), it.text),
                 false => KerberosError::Ticket(it.text),
             })?;
-            let names = library.names(&context).map_err(|it| KerberosError::Ticket(it.text))?;
+            let names = library.names(&context).map_err(|it| match it.is_io {
+                true => KerberosError::System(it.text),
+                false => KerberosError::Ticket(it.text),
+            })?;
             Ok((context, reply, names))
         };
         // Passing the service's name costs a lookup of this host's name, so try without it first.
@@ -169,7 +181,8 @@ impl Negotiation {
     /// client always acts as the principal of its ticket.
     ///
     /// # Errors
-    /// The message is not protected with the session key, or selects a security layer.
+    /// The message is not protected with the session key, or selects a security layer; or a system
+    /// call fails.
     pub fn finish(&self, message: &[u8]) -> Result<(), KerberosError> {
         let library = Library::get()?;
         let choice = library.import(&self.context.0).and_then(|it| library.unwrap(&it, message));

@@ -3,6 +3,7 @@
 import glob
 import json
 import os
+import resource
 import shutil
 import struct
 import subprocess
@@ -129,6 +130,22 @@ def keytabs(rig):
     rig.keytab.write_bytes(keytab.replace(b"kafka", b"other") + keytab[2:])
     captured = rig.connect().authenticate(Initiator(is_mutual=False).messages())
     rejects(rig, (it for it in captured), "Request is a replay")
+
+
+def descriptors(rig):
+    """A broker that runs out of file descriptors during the exchange does not reject the ticket."""
+    rig.start()
+    limits = resource.prlimit(rig.broker.pid, resource.RLIMIT_NOFILE)
+
+    def exhaust_after_ticket(messages):
+        reply = yield next(messages)
+        resource.prlimit(rig.broker.pid, resource.RLIMIT_NOFILE, (0, limits[1]))
+        while True:
+            reply = yield messages.send(reply)
+    expect(ConnectionError, rig.connect().authenticate, exhaust_after_ticket(Initiator().messages()))
+    resource.prlimit(rig.broker.pid, resource.RLIMIT_NOFILE, limits)
+    rig.logs("the Kerberos library failed", "Too many open files")
+    rig.connect().authenticate(Initiator().messages())
 
 
 def sessions(rig):
