@@ -28,7 +28,8 @@ const NANOS_PER_FAULT: u64 = 10_000;
 /// The same for a poll that ran mostly in the kernel. A fault takes tens of microseconds if a
 /// hypervisor must first provide the page.
 const NANOS_PER_SLOW_FAULT: u64 = 100_000;
-/// The most nanoseconds of blocked time that one major page fault explains. It reads from a disk.
+/// Blocked time is due to page faults only if it had a major fault per this many nanoseconds. Such
+/// a fault reads from a disk, which rarely takes longer.
 const NANOS_PER_MAJOR_FAULT: u64 = 100_000_000;
 /// Other I/O counts as overlapping if it was in flight for one part in this many of a wait.
 const OVERLAP_PARTS: u64 = 4;
