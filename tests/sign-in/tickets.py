@@ -144,7 +144,9 @@ def descriptors(rig):
             reply = yield messages.send(reply)
     expect(ConnectionError, rig.connect().authenticate, exhaust_after_ticket(Initiator().messages()))
     resource.prlimit(rig.broker.pid, resource.RLIMIT_NOFILE, limits)
-    rig.logs("the Kerberos library failed", "Too many open files")
+    rig.logs('user="alice"', "the Kerberos library failed", "Too many open files")
+    assert rig.broker.metric("corelog_authentication_failures_total") == 1
+    assert rig.broker.metric("corelog_frames_bad_total") == 0
     rig.connect().authenticate(Initiator().messages())
 
 

@@ -334,7 +334,7 @@ async fn authenticate(
     let message =
         sasl_session::SaslRequest { connection, api: request.api, version: request.version, body };
     match sasl_session::handle(sasl_session, &message).await {
-        Err(reason) => RequestOutcome::reject(reason),
+        Err(reason) => RequestOutcome::Close(reason),
         Ok(reply) => {
             let mut bytes = request.response_header();
             bytes.extend_from_slice(&reply.body);

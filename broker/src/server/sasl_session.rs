@@ -34,7 +34,7 @@ use crate::config::Mechanism;
 use crate::partitions::response::EncodedResponse;
 use crate::server::audit;
 use crate::server::caller::{Caller, Principal};
-use crate::server::connection::{Connection, RequestOutcome};
+use crate::server::connection::{CloseReason, Connection, RequestOutcome};
 use crate::server::pending::PendingResponse;
 use crate::shard::Shard;
 use crate::shard::auth_throttle::PasswordAttempt;
@@ -118,8 +118,9 @@ enum Outcome {
     Done(Authenticated, Vec<u8>),
     /// Authentication failed; holds the claimed user name and the reason.
     Failed(String, String),
-    /// The broker cannot check the client's credentials at the moment; holds the reason.
-    Unavailable(String),
+    /// The broker cannot check the client's credentials at the moment; holds the user name, if it
+    /// is known, and the reason.
+    Unavailable(String, String),
 }
 
 impl SaslSession {
@@ -246,9 +247,8 @@ impl SaslResponse {
 enum ExchangeError {
     /// The error code and the message for the client.
     Rejected(ErrorCode, &'static str),
-    /// The connection is closed for this reason without a result, which most clients treat as
-    /// retriable.
-    Withheld(&'static str),
+    /// The connection is closed without a result, which most clients treat as retriable.
+    Withheld,
 }
 
 /// Why a SASL request gets no response.
@@ -258,8 +258,8 @@ enum SaslError {
     Decode(#[from] DecodeError),
     #[error(transparent)]
     Encode(#[from] EncodeError),
-    #[error("{0}")]
-    Withheld(&'static str),
+    #[error("the result is withheld")]
+    Withheld,
 }
 
 impl<'a> SaslRequest<'a> {
@@ -282,22 +282,22 @@ impl<'a> SaslRequest<'a> {
 ///
 /// # Errors
 /// Returns the reason for closing the connection if the request is malformed or is not a SASL
-/// request.
+/// request, or if its result is withheld.
 pub(crate) async fn handle(
     sasl_session: &SaslSession,
     message: &SaslRequest<'_>,
-) -> Result<SaslResponse, &'static str> {
+) -> Result<SaslResponse, CloseReason> {
     let result = match message.api {
         Api::SaslHandshake => handshake(sasl_session, message),
         Api::SaslAuthenticate => authenticate(sasl_session, message).await,
-        _ => return Err(sasl_session.close_reason()),
+        _ => return Err(CloseReason::Request(sasl_session.close_reason())),
     };
     result.map_err(|error| {
-        if let SaslError::Withheld(reason) = error {
-            return reason;
+        if matches!(error, SaslError::Withheld) {
+            return CloseReason::Reported;
         }
         tracing::info!(peer = %message.connection.peer, %error, "malformed SASL request");
-        "malformed SASL request"
+        CloseReason::Request("malformed SASL request")
     })
 }
 
@@ -352,7 +352,7 @@ async fn authenticate(
             };
             message.reply(&body, false)
         }
-        Err(ExchangeError::Withheld(reason)) => Err(SaslError::Withheld(reason)),
+        Err(ExchangeError::Withheld) => Err(SaslError::Withheld),
         Err(ExchangeError::Rejected(error_code, reason)) => {
             let error_message = Some(reason);
             let body = SaslAuthenticateResponse { error_code, error_message, ..Default::default() };
@@ -369,7 +369,7 @@ pub(crate) async fn handle_raw(
     token_bytes: &[u8],
 ) -> RequestOutcome {
     let Ok((response, _)) = exchange(sasl_session, connection, token_bytes).await else {
-        return RequestOutcome::reject("authentication failed");
+        return RequestOutcome::Close(CloseReason::Reported);
     };
     sasl_session.is_raw.set(sasl_session.is_unauthenticated());
     // With raw tokens, a GSSAPI client expects no response to its last one.
@@ -421,7 +421,8 @@ async fn exchange(
     };
     let peer = connection.peer;
     if !admit(shard, peer, &outcome, began).await {
-        return Err(ExchangeError::Withheld(THROTTLED));
+        connection.stats().set_close_reason(THROTTLED);
+        return Err(ExchangeError::Withheld);
     }
     if let Outcome::Done(identity @ Authenticated { proof: Proof::Password(..), .. }, _) = &outcome
         && sasl_session.is_unauthenticated()
@@ -470,10 +471,12 @@ async fn exchange(
             *sasl_session.identity.borrow_mut() = Some(identity);
             Ok((response, lifetime))
         }
-        Outcome::Unavailable(reason) => {
-            audit::authentication_failed(shard, peer, "", &reason);
+        Outcome::Unavailable(user, reason) => {
+            audit::authentication_failed(shard, peer, &user, &reason);
+            connection.stats().set_close_reason("the broker cannot check credentials");
+            // The broker's own failure must not lengthen the user's delays.
             delay_failure(shard, (peer.ip(), ""), began).await;
-            Err(ExchangeError::Withheld("the broker cannot check credentials"))
+            Err(ExchangeError::Withheld)
         }
         Outcome::Failed(user, reason) => {
             audit::authentication_failed(shard, peer, &user, &reason);
@@ -504,7 +507,7 @@ pub(crate) async fn authenticate_basic(
             delay_success(shard, (peer.ip(), &identity.user), began).await;
             Some(identity.user)
         }
-        Outcome::Continue(_) | Outcome::Unavailable(_) => None,
+        Outcome::Continue(_) | Outcome::Unavailable(..) => None,
         Outcome::Failed(user, reason) => {
             audit::authentication_failed(shard, peer, &user, &reason);
             delay_failure(shard, (peer.ip(), &user), began).await;

@@ -34,7 +34,7 @@ pub(super) async fn handle(
     let message = SaslRequest { connection, api, version, body: frame.payload() };
     let reply = match sasl_session::handle(sasl_session, &message).await {
         Ok(reply) => reply,
-        Err(reason) => return RequestOutcome::reject(reason),
+        Err(reason) => return RequestOutcome::Close(reason),
     };
     let (shard, head) = (&connection.shard, Head { version: version.number });
     let head = encode_head(shard, frame.correlation(), |correlation, encoder| {

@@ -21,9 +21,11 @@ async fn call_library<T: Send + 'static>(
     let _permit = shard.network.auth_throttle.passwords.acquire(1).await;
     match shard.world.blocking(work).await {
         Ok(Ok(value)) => Ok(value),
-        Ok(Err(error)) if error.is_local() => Err(Outcome::Unavailable(error.to_string())),
+        Ok(Err(error)) if error.is_local() => {
+            Err(Outcome::Unavailable(user.to_owned(), error.to_string()))
+        }
         Ok(Err(error)) => Err(Outcome::Failed(user.to_owned(), error.to_string())),
-        Err(panicked) => Err(Outcome::Unavailable(panicked.to_string())),
+        Err(panicked) => Err(Outcome::Unavailable(user.to_owned(), panicked.to_string())),
     }
 }
 
