@@ -101,6 +101,8 @@ bugs! {
     ReplacedLeaderRejectsOffset,
     /// A replaced leader reports a truncation in OffsetForLeaderEpoch for its successor's epoch.
     ReplacedLeaderRejectsEpoch,
+    /// A leader ignores that a pending ISR expansion can complete a reassignment and replace it.
+    PendingSuccessorIgnored,
     /// A leader accepts a returning follower whose log it cannot compare after DeleteRecords.
     TrimmedEpochsTrusted,
     /// Offset expiry deletes an offset while its new commit is being written.

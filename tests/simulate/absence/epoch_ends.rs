@@ -149,3 +149,42 @@ fn isolated_leader_reports_no_epoch_end() {
         assert_eq!(errors().await, [ErrorCode::NotLeaderOrFollower]);
     });
 }
+
+/// Begins to move partition 0 from broker 3 to broker 1, which cannot catch up until the network is
+/// healed. Returns a function that fetches from broker 3, beyond the end of its log.
+async fn begin_move_off_only_replica(fixture: &Fixture) -> impl AsyncFn() -> ErrorCode {
+    fixture.reassign(0, &[3]).await;
+    fixture.write(0, 1).await;
+    let topic = fixture.admin().describe_topic(TOPIC).await.expect("it is there").id();
+    let partition = TopicPartition { topic, index: PartitionIndex::new(0).expect("the first") };
+    let peer = fixture.peer(ABSENT_BROKER, NATIVE).await.expect("it serves");
+    fixture.sim.net().set_cut(ABSENT_BROKER.machine(), ClusterNode::broker(1).machine(), true);
+    fixture.request_reassignment(0, &[1]).await;
+    fixture.world.sleep(Duration::from_millis(200)).await;
+    assert_eq!(fetch_error(&peer, partition, 2).await, ErrorCode::OffsetOutOfRange);
+    async move || fetch_error(&peer, partition, 2).await
+}
+
+#[test]
+fn only_replica_that_its_own_isr_expansion_has_replaced_resets_no_consumer() {
+    run_scenario(1, async |fixture| {
+        let fetch_beyond_end = begin_move_off_only_replica(fixture).await;
+        let net = fixture.sim.net();
+        net.heal();
+        // The request to expand the ISR reaches the controller, but its result does not return.
+        coordinators().for_each(|it| net.set_cut(it.machine(), ABSENT_BROKER.machine(), true));
+        fixture.until(0, |it| it.leader == Some(1)).await;
+        assert_eq!(fetch_beyond_end().await, ErrorCode::NotLeaderOrFollower);
+    });
+}
+
+#[test]
+fn leader_with_a_pending_isr_expansion_responds_while_the_coordinators_are_down() {
+    run_scenario(1, async |fixture| {
+        let fetch_beyond_end = begin_move_off_only_replica(fixture).await;
+        coordinators().for_each(|it| fixture.sim.end_process(it.machine()));
+        fixture.sim.net().heal();
+        fixture.world.sleep(SLOW).await;
+        assert_eq!(fetch_beyond_end().await, ErrorCode::NotLeaderOrFollower);
+    });
+}

@@ -1,16 +1,18 @@
 //! Reassignments: moves, moves back, and changes of the replication factor.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use client::{Admin, NamedPartition, TopicView};
 use runtime::World;
+use runtime::sim::{Latency, LinkFaults};
 use tests::seeded::SeededRng;
 
 use super::Operator;
 use crate::fault::Action;
 use crate::health::{POLL_INTERVAL, describe_all, eventually};
 use crate::load::connect;
-use crate::machines::{BROKERS, REPLICAS};
+use crate::machines::{BROKERS, ClusterNode, REPLICAS, coordinators};
 use crate::mix::pick;
 
 /// Partitions and their replicas.
@@ -142,5 +144,28 @@ impl Operator<'_> {
         assignment.retain(|(_, replicas)| replicas.len() != count);
         assignment.iter_mut().for_each(|(_, it)| resize(it, count, &mut self.injector.seeded));
         self.reassign(&assignment).await.iter().for_each(|name| self.reach(name));
+        // Leaves the schedules of the regression seeds unchanged.
+        let is_selected = self.injector.machines.sim.seed() % 32 > 20;
+        if count == 1 && self.injector.load.mix().has_stale_consumer && is_selected {
+            self.move_with_late_metadata().await;
+        }
+    }
+
+    /// Moves replicas while the leader of the first one receives its metadata late, so that it does
+    /// not notice when its own ISR expansion has replaced it.
+    async fn move_with_late_metadata(&mut self) {
+        let before = self.assignment().await;
+        let Some((_, replicas)) = before.first() else { return };
+        let (sim, leader) = (self.injector.machines.sim.clone(), ClusterNode::broker(replicas[0]));
+        let set_delay = |delay| {
+            for (from, to) in coordinators().map(|it| (it.machine(), leader.machine())) {
+                sim.net().set_link(from, to, LinkFaults { delay, ..sim.net().link(from, to) });
+            }
+        };
+        set_delay(Latency { min: Duration::from_millis(900), jitter: Duration::ZERO });
+        let after = self.replace_one(&before);
+        self.reassign(&after).await;
+        self.sleep(1_000..1_500).await;
+        set_delay(LinkFaults::default().delay);
     }
 }

@@ -470,19 +470,23 @@ impl Partition {
     /// redirected.
     pub(crate) fn set_isolated(&self, shard: &Shard, is_isolated: bool) {
         let Some(replicas) = self.replicas.get() else { return };
-        // The first check covers pending ISR expansions, and the second covers unclean elections.
-        let has_successor = replicas.leader.borrow().successors().next().is_some()
-            || self.has_successor_in_metadata(shard);
-        self.is_isolated.set(is_isolated && has_successor);
+        self.is_isolated.set(is_isolated && self.has_successor(shard));
         replicas.changed.notify_all();
         self.log.notify_watchers();
     }
 
-    fn has_successor_in_metadata(&self, shard: &Shard) -> bool {
+    /// Whether the controller can elect another replica. The metadata covers unclean elections, but
+    /// lacks a pending ISR expansion, which can complete a reassignment and elect the new member.
+    fn has_successor(&self, shard: &Shard) -> bool {
         let image = shard.view.image();
         let assigned =
             image.topic(self.id.topic).zip(image.partition(self.id.topic, self.id.index));
         assigned.is_some_and(|(topic, it)| shard.has_successor(topic, it))
+            || self
+                .replicas
+                .get()
+                .is_some_and(|it| it.leader.borrow().successors().next().is_some())
+                && !mutation::on(Bug::PendingSuccessorIgnored)
     }
 
     /// Like [`Self::is_leadership_uncertain`], but also true if a replica outside the ISR may have
@@ -492,7 +496,7 @@ impl Partition {
     pub(crate) fn may_have_been_replaced(&self, shard: &Shard) -> bool {
         self.is_leadership_uncertain(shard)
             || shard.replication.followers.may_have_stale_metadata(shard.world.now())
-                && self.has_successor_in_metadata(shard)
+                && self.has_successor(shard)
     }
 
     /// Whether this broker still led the partition at `time`, as a later heartbeat shows. A
@@ -502,7 +506,7 @@ impl Partition {
     pub(crate) async fn was_leader_at(&self, shard: &Shard, time: Nanos) -> bool {
         while self.serves_clients() && !self.may_have_been_replaced(shard) && !shard.is_stopping() {
             if shard.replication.followers.is_metadata_confirmed_since(time)
-                || !self.has_successor_in_metadata(shard)
+                || !self.has_successor(shard)
             {
                 return true;
             }
