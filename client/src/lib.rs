@@ -64,7 +64,7 @@ pub use admin::health::{ClusterHealth, ClusterNode, HealthProblem, Severity};
 pub use admin::lag::diagnosis::{LAG_WINDOW, LagCause, LagFinding, diagnose_lag};
 pub use admin::lag::sample::LagSample;
 pub use admin::lag::{OldestUnread, PartitionLag, Retention};
-pub use admin::links::PromotionOptions;
+pub use admin::links::{PromotionOptions, PromotionProgress};
 pub use admin::log_dirs::{LogDir, LogDirReplica};
 pub use admin::offset_reset::{OffsetChange, OffsetResetPlan, ResetTarget};
 pub use admin::quotas::ClientQuota;

@@ -184,6 +184,8 @@ bugs! {
     PartitionAddedBeforeElections,
     /// A coordinator closes a connection that takes more than a second to send a Raft entry.
     SlowCoordinatorLinkClosed,
+    /// During a promotion, a mirror takes the source's last known end for the current one.
+    MirrorSourceEndTrusted,
     /// A quorum recovery forgets a resync that a replica has missed.
     StandbyResyncLost,
     /// The writer of an Iceberg table commits although the table's entry has changed.

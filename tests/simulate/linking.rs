@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use client::{
     Admin, Cluster, ClusterConfig, Consumer, ConsumerConfig, GroupOffset, Isolation, OffsetQuery,
-    Producer, ProducerConfig, PromotionOptions, Record, Seek,
+    Producer, ProducerConfig, PromotionOptions, PromotionProgress, Record, Seek,
 };
 use futures_lite::future::{or, zip};
 use inspect::links::{
@@ -17,6 +17,7 @@ use protocol::batch::BatchHeader;
 use protocol::{RawBatch, TopicPartition};
 use runtime::World;
 use runtime::sim::{Sim, SimObjects};
+use runtime::sync::Notify;
 
 use crate::health::{eventually, is_whole};
 use crate::load::{connect_to, create_topic};
@@ -24,6 +25,7 @@ use crate::machines::{ClusterNode, KAFKA, Machines};
 use crate::{Totals, replicas};
 
 pub(crate) mod failback;
+mod moved_consumer;
 pub(crate) mod outages;
 pub(crate) mod settings;
 pub(crate) mod standby;
@@ -165,6 +167,10 @@ impl Site {
     }
 
     async fn promote(&self, force: bool) -> LinkStatus {
+        self.promote_and_notify(force, &Notify::new()).await
+    }
+
+    async fn promote_and_notify(&self, force: bool, clients_may_move: &Notify) -> LinkStatus {
         let options = PromotionOptions {
             topics: Vec::new(),
             force,
@@ -172,7 +178,12 @@ impl Site {
             timeout: 30 * SECOND,
         };
         eventually(&self.world, "a promotion", async || {
-            self.admin.promote(NAME, &options, |_| {}).await
+            let on_progress = |progress: PromotionProgress<'_>| {
+                if progress == PromotionProgress::ClientsMayMove {
+                    clients_may_move.notify_all();
+                }
+            };
+            self.admin.promote(NAME, &options, on_progress).await
         })
         .await;
         self.until("a committed promotion", |it| it.state == PartitionState::Promoted).await
@@ -315,6 +326,11 @@ struct History {
 }
 
 impl History {
+    /// The highest acknowledged offset of the topic with this position in [`TOPICS`].
+    fn last_offset(&self, topic: usize) -> Option<i64> {
+        self.acknowledged.borrow().values().filter(|it| it.0 == topic).map(|it| it.1).max()
+    }
+
     async fn write_forever(&self, site: &Site, topic: usize) {
         let is_transactional = topic == 1;
         loop {
@@ -394,14 +410,7 @@ pub(crate) async fn simulate(sim: Sim, world: World) -> Totals {
                 2 => {
                     new.set_paused(true).await;
                     old.pause_randomly(2_000).await;
-                    let end = history
-                        .acknowledged
-                        .borrow()
-                        .values()
-                        .filter(|it| it.0 == 0)
-                        .map(|it| it.1)
-                        .max()
-                        .unwrap_or(0);
+                    let end = history.last_offset(0).unwrap_or(0);
                     history.acknowledged.borrow_mut().retain(|_, it| it.0 != 0 || it.1 >= end);
                     let _may_fail = old.admin.delete_records(TOPICS[0], 0, Some(end)).await;
                     new.set_paused(false).await;
@@ -430,20 +439,21 @@ pub(crate) async fn simulate(sim: Sim, world: World) -> Totals {
         old.pause_randomly(2_000).await;
     };
     history.write_during(&old, failure).await;
-    let finished = history
-        .acknowledged
-        .borrow()
-        .values()
-        .filter(|it| it.0 == 1)
-        .map(|it| it.1)
-        .max()
-        .unwrap_or(0);
+    let finished = history.last_offset(1).unwrap_or(0);
     old.reset_share_group(TOPICS[1], finished).await;
     let disruption = async {
         new.pause_randomly(if is_forced { 30 } else { 3_000 }).await;
         new.disrupt().await;
     };
-    let report = zip(new.promote(is_forced), disruption).await.0;
+    let clients_may_move = Notify::new();
+    let consumer = async {
+        if !is_forced {
+            clients_may_move.notified().await;
+            moved_consumer::check(&old, &new, &history).await;
+        }
+    };
+    let promotion = new.promote_and_notify(is_forced, &clients_may_move);
+    let (_, report) = zip(zip(consumer, disruption), promotion).await;
     history.acknowledged.borrow_mut().retain(|_, (topic, offset)| {
         let it = &report.topics[*topic].partitions[0];
         !is_forced

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use client::{Admin, ClientError, ErrorCode, PromotionOptions};
+use client::{Admin, ClientError, ErrorCode, PromotionOptions, PromotionProgress};
 use inspect::links::{LinkAction, LinkSettings, LinkStatus, PartitionState};
 use serde_json::json;
 
@@ -75,7 +75,7 @@ Examples:
     Resume(LinkArgs),
     /// Make mirrors writable, once they have all of the source's records.
     #[command(after_help = "\
-Start this command before you move the clients: from then on, producers that arrive wait instead of failing.
+Move the clients when this command says so: from then on, producers that arrive wait instead of failing.
 
 Examples:
   corelog link promote old
@@ -290,16 +290,18 @@ async fn promote(admin: &Admin, args: &PromoteArgs, out: &mut dyn Write) -> Resu
         timeout: *timeout,
     };
     let mut shown = std::collections::BTreeSet::new();
-    let on_wait = |reason: &str| {
-        if shown.is_empty() {
+    let on_progress = |progress: PromotionProgress<'_>| match progress {
+        PromotionProgress::ClientsMayMove => {
             note!("producers that arrive at this cluster now wait; move the clients");
         }
-        // Once for each reason, whichever partition has it.
-        if shown.insert(reason.split_once(": ").map_or(reason, |it| it.1).to_owned()) {
-            note!("waiting: {reason}");
+        PromotionProgress::Waiting(reason) => {
+            // Once for each reason, whichever partition has it.
+            if shown.insert(reason.split_once(": ").map_or(reason, |it| it.1).to_owned()) {
+                note!("waiting: {reason}");
+            }
         }
     };
-    let link = admin.promote(name, &options, on_wait).await.map_err(|error| match error {
+    let link = admin.promote(name, &options, on_progress).await.map_err(|error| match error {
         ClientError::Rejected { code: ErrorCode::RequestTimedOut, message: Some(reason) } if !force => CliError::Unfinished(format!(
             "the promotion has timed out: {reason}\nThe mirrors keep copying, and moved clients keep waiting. Repeat the command, or run it with --cancel or --force."
         )),

@@ -49,6 +49,15 @@ pub struct PromotionOptions {
     pub timeout: Duration,
 }
 
+/// What a planned promotion reports before it is complete.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PromotionProgress<'a> {
+    /// Every broker now makes the clients that arrive from the source wait. Reported once.
+    ClientsMayMove,
+    /// What the promotion is waiting for. Reported after each attempt.
+    Waiting(&'a str),
+}
+
 /// Combines the reports of several brokers about one link.
 fn merge(mut link: LinkStatus, others: Vec<LinkStatus>) -> LinkStatus {
     let (mut topics, mut reported) =
@@ -183,8 +192,8 @@ impl Admin {
         Ok(link)
     }
 
-    /// Makes mirrors writable, and returns their state afterwards. `on_wait` receives what the
-    /// promotion is waiting for. It can be repeated after any failure.
+    /// Makes mirrors writable, and returns their state afterwards. It can be repeated after any
+    /// failure. A forced promotion does not call `on_progress`.
     ///
     /// # Errors
     /// `INVALID_REQUEST`, with nothing changed, if a mirror is stopped, far behind or cannot be
@@ -196,7 +205,7 @@ impl Admin {
         &self,
         name: &str,
         options: &PromotionOptions,
-        mut on_wait: impl FnMut(&str),
+        mut on_progress: impl FnMut(PromotionProgress<'_>),
     ) -> Result<LinkStatus, ClientError> {
         let (world, topics) = (self.cluster.world(), &options.topics);
         let obstacles = if options.force {
@@ -212,11 +221,21 @@ impl Admin {
         } else {
             self.precheck(name, options).await?;
             self.alter_link(name, LinkAction::BeginPromotion(topics.clone())).await?;
-            let (began, mut quiet) = (world.now(), None);
+            let (began, mut quiet, mut is_announced) = (world.now(), None, false);
             loop {
-                match self.try_promotion(name, options, &mut quiet).await {
+                let attempt = async {
+                    if !is_announced {
+                        self.check_promotion_received(name, topics).await?;
+                        is_announced = true;
+                        on_progress(PromotionProgress::ClientsMayMove);
+                    }
+                    self.try_promotion(name, options, &mut quiet).await
+                };
+                match attempt.await {
                     Ok(obstacles) => break obstacles,
-                    Err(reason) if world.now().since(began) < options.timeout => on_wait(&reason),
+                    Err(reason) if world.now().since(began) < options.timeout => {
+                        on_progress(PromotionProgress::Waiting(&reason));
+                    }
                     Err(reason) => {
                         return Err(ClientError::Rejected {
                             code: ErrorCode::RequestTimedOut,
@@ -313,6 +332,26 @@ impl Admin {
             }
             world.sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Returns which broker may not have received the start of the promotion. It would reject
+    /// producers, and give consumers outdated offsets and epoch ends.
+    async fn check_promotion_received(&self, name: &str, topics: &[String]) -> Result<(), String> {
+        let query = LinksQuery { name: Some(name.to_owned()) };
+        let reports =
+            self.inspect_all(&query, STATUS_TIMEOUT).await.map_err(|it| it.to_string())?;
+        for (broker, links) in reports {
+            let links = links.map_err(|error| format!("broker {broker}: {error}"))?;
+            let mut mirrors = links.iter().flat_map(|it| &it.topics);
+            if mirrors.any(|it| {
+                it.phase == "mirroring" && (topics.is_empty() || topics.contains(&it.name))
+            }) {
+                return Err(format!(
+                    "broker {broker}: it has not received the promotion, or that was cancelled"
+                ));
+            }
+        }
+        Ok(())
     }
 
     async fn sync_topics(&self, name: &str, topics: &[String]) -> Result<(), String> {

@@ -124,26 +124,25 @@ impl Partition {
     }
 
     /// Whether consumers that arrive from the source may have read records that are yet to be
-    /// copied. They must not take that for a truncation.
+    /// copied. They must not take that for a truncation. This holds throughout a promotion, because
+    /// the source may have grown since its last response.
     pub(crate) fn is_completing_copy(&self, shard: &Shard) -> bool {
         let Some(mirror) = self.mirror() else { return false };
+        let is_caught_up = || {
+            let end = self.log.log_end_offset().get();
+            mirror.copier.borrow().verified().is_some_and(|it| it.end <= end)
+        };
         shard.view.image().links().is_promoting(self.id.topic)
-            && mirror
-                .copier
-                .borrow()
-                .verified()
-                .is_none_or(|it| it.end > self.log.log_end_offset().get())
+            && !(mutation::on(Bug::MirrorSourceEndTrusted) && is_caught_up())
     }
 
     /// Whether the end offset is withheld until a promotion is complete. Kafka Streams restores its
     /// state up to that offset, and would miss the updates that are copied later. The schema
     /// registry keeps reading.
     pub(crate) fn withholds_end(&self, shard: &Shard) -> bool {
-        self.mirror().is_some() && self.config().cleanup.compact && {
-            let image = shard.view.image();
-            image.links().is_promoting(self.id.topic)
-                && image.topic_id(SCHEMAS_TOPIC) != Some(self.id.topic)
-        }
+        self.is_completing_copy(shard)
+            && self.config().cleanup.compact
+            && shard.view.image().topic_id(SCHEMAS_TOPIC) != Some(self.id.topic)
     }
 
     /// The leader epoch for a consumer that starts at `offset`, or -1. Clients ignore offsets with

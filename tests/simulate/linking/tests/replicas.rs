@@ -1,6 +1,7 @@
 //! Mirrors whose leader changes.
 
 use client::{CommittedRead, LogPosition};
+use runtime::sim::{Latency, LinkFaults};
 
 use super::*;
 use crate::absence::epoch_ends::epoch_errors;
@@ -197,5 +198,51 @@ fn followers_cannot_confirm_where_the_copied_epoch_ends_if_elections_may_be_uncl
         assert_eq!(epoch_errors(&connection, "t", &[0]).await, [ErrorCode::None]);
         new.machines.sim.end_process(new.nodes[0].machine());
         assert_eq!(epoch_errors(&connection, "t", &[0]).await, [ErrorCode::NotLeaderOrFollower]);
+    });
+}
+
+#[test]
+fn a_mirror_that_seems_complete_reports_no_epoch_end_during_its_promotion() {
+    play(&[], async |_, new| {
+        let connection = RawConnection::open(&new.cluster, new.leader().await).await.unwrap();
+        for (action, expected) in [
+            (LinkAction::BeginPromotion(Vec::new()), ErrorCode::LeaderNotAvailable),
+            (LinkAction::CancelPromotion(Vec::new()), ErrorCode::None),
+        ] {
+            new.admin.alter_link(NAME, action).await.unwrap();
+            new.world.sleep(SECOND).await;
+            assert_eq!(epoch_errors(&connection, "t", &[0]).await, [expected]);
+        }
+    });
+}
+
+#[test]
+fn clients_may_not_move_while_a_listed_broker_lacks_the_promotion() {
+    play(&[], async |_, new| {
+        let options = PromotionOptions {
+            topics: Vec::new(),
+            force: false,
+            quiet_period: 60 * SECOND,
+            timeout: 5 * SECOND,
+        };
+        let (net, mut delayed_announcements) = (new.machines.sim.net(), 0);
+        // The broker that forwards the command is never behind, so each is the slow one in turn.
+        for slow in &new.nodes[1..] {
+            let delay = Latency { min: SECOND / 2, jitter: Duration::ZERO };
+            let faults = LinkFaults { delay, ..LinkFaults::default() };
+            net.set_link(new.nodes[0].machine(), slow.machine(), faults);
+            let mut events = Vec::new();
+            let promotion = new.admin.promote(NAME, &options, |it| events.push(format!("{it:?}")));
+            promotion.await.unwrap_err();
+            events.dedup();
+            let (before, after) = events.split_at(usize::from(events[0].contains("not received")));
+            assert_eq!(after[0], "ClientsMayMove", "{events:?}");
+            assert!(after[1..].iter().all(|it| it.starts_with("Waiting")), "{events:?}");
+            delayed_announcements += before.len();
+            net.heal();
+            new.alter(LinkAction::CancelPromotion(Vec::new())).await;
+            new.world.sleep(SECOND).await;
+        }
+        assert!(delayed_announcements > 0);
     });
 }
