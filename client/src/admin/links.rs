@@ -340,18 +340,24 @@ impl Admin {
         let query = LinksQuery { name: Some(name.to_owned()) };
         let reports =
             self.inspect_all(&query, STATUS_TIMEOUT).await.map_err(|it| it.to_string())?;
+        let mut all = Vec::new();
         for (broker, links) in reports {
-            let links = links.map_err(|error| format!("broker {broker}: {error}"))?;
-            let mut mirrors = links.iter().flat_map(|it| &it.topics);
-            if mirrors.any(|it| {
-                it.phase == "mirroring" && (topics.is_empty() || topics.contains(&it.name))
-            }) {
+            let mut links = links.map_err(|error| format!("broker {broker}: {error}"))?;
+            let mut link = links.pop().unwrap_or_default();
+            link.topics.retain(|it| topics.is_empty() || topics.contains(&it.name));
+            if link.topics.iter().any(|it| it.phase == "mirroring") {
                 return Err(format!(
                     "broker {broker}: it has not received the promotion, or that was cancelled"
                 ));
             }
+            all.push(link);
         }
-        Ok(())
+        // A fenced broker is not listed, but keeps serving the partitions that have no successor.
+        let link = merge(LinkStatus::default(), all);
+        unpromoted(&link).try_for_each(|(topic, it)| match it.state {
+            PartitionState::Offline => Err(format!("{topic}:{}: it is offline", it.partition)),
+            _ => Ok(()),
+        })
     }
 
     async fn sync_topics(&self, name: &str, topics: &[String]) -> Result<(), String> {

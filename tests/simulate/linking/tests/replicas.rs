@@ -246,3 +246,30 @@ fn clients_may_not_move_while_a_listed_broker_lacks_the_promotion() {
         assert!(delayed_announcements > 0);
     });
 }
+
+#[test]
+fn clients_may_not_move_while_a_fenced_broker_has_the_only_replica() {
+    play(&[], async |_, new| {
+        new.admin.reassign(&[(("t".to_owned(), 0), Some(vec![4]))]).await.unwrap();
+        new.world.sleep(5 * SECOND).await;
+        let (net, fenced) = (new.machines.sim.net(), ClusterNode::broker(4).machine());
+        net.set_cut(new.nodes[0].machine(), fenced, true);
+        net.set_cut(fenced, new.nodes[0].machine(), true);
+        new.world.sleep(15 * SECOND).await;
+        let bootstrap = ClusterNode::broker(5).address(KAFKA).to_string();
+        let admin = Admin::new(&connect_to(&new.world, ClusterConfig::kafka(&bootstrap)).await);
+        admin.alter_link(NAME, LinkAction::BeginPromotion(Vec::new())).await.unwrap();
+        new.world.sleep(SECOND).await;
+        let options = PromotionOptions {
+            topics: Vec::new(),
+            force: false,
+            quiet_period: SECOND,
+            timeout: 5 * SECOND,
+        };
+        let on_progress = |progress: PromotionProgress<'_>| {
+            assert_eq!(progress, PromotionProgress::Waiting("t:0: it is offline"));
+        };
+        let error = admin.promote(NAME, &options, on_progress).await.unwrap_err().to_string();
+        assert!(error.contains("t:0: it is offline"), "{error}");
+    });
+}
