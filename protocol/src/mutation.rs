@@ -184,7 +184,7 @@ bugs! {
     PartitionAddedBeforeElections,
     /// A coordinator closes a connection that takes more than a second to send a Raft entry.
     SlowCoordinatorLinkClosed,
-    /// During a promotion, a mirror takes the source's last known end for the current one.
+    /// During a promotion, a mirror assumes that the source has not grown since the last fetch.
     MirrorSourceEndTrusted,
     /// A quorum recovery forgets a resync that a replica has missed.
     StandbyResyncLost,

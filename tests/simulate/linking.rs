@@ -326,7 +326,7 @@ struct History {
 }
 
 impl History {
-    /// The highest acknowledged offset of the topic with this position in [`TOPICS`].
+    /// The highest acknowledged offset of `TOPICS[topic]`.
     fn last_offset(&self, topic: usize) -> Option<i64> {
         self.acknowledged.borrow().values().filter(|it| it.0 == topic).map(|it| it.1).max()
     }

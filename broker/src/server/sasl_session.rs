@@ -474,7 +474,7 @@ async fn exchange(
         Outcome::Unavailable(user, reason) => {
             audit::authentication_failed(shard, peer, &user, &reason);
             connection.stats().set_close_reason("the broker cannot check credentials");
-            // The broker's own failure must not lengthen the user's delays.
+            // The client is not at fault, so this does not count towards the user's backoff.
             delay_failure(shard, (peer.ip(), ""), began).await;
             Err(ExchangeError::Withheld)
         }

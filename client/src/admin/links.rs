@@ -52,7 +52,8 @@ pub struct PromotionOptions {
 /// What a planned promotion reports before it is complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PromotionProgress<'a> {
-    /// Every broker now makes the clients that arrive from the source wait. Reported once.
+    /// Every broker has received the start of the promotion, so clients may switch to this cluster.
+    /// They get retriable errors until the promotion is complete. Reported once.
     ClientsMayMove,
     /// What the promotion is waiting for. Reported after each attempt.
     Waiting(&'a str),
@@ -334,8 +335,8 @@ impl Admin {
         }
     }
 
-    /// Returns which broker may not have received the start of the promotion. It would reject
-    /// producers, and give consumers outdated offsets and epoch ends.
+    /// Fails if a broker may not have received the start of the promotion. Such a broker would
+    /// reject producers, and give consumers outdated offsets and leader epoch end offsets.
     async fn check_promotion_received(&self, name: &str, topics: &[String]) -> Result<(), String> {
         let query = LinksQuery { name: Some(name.to_owned()) };
         let reports =
@@ -352,7 +353,8 @@ impl Admin {
             }
             all.push(link);
         }
-        // A fenced broker is not listed, but keeps serving the partitions that have no successor.
+        // Metadata responses omit a fenced broker, so it was not queried. It still serves the
+        // partitions for which no other replica can be elected.
         let link = merge(LinkStatus::default(), all);
         unpromoted(&link).try_for_each(|(topic, it)| match it.state {
             PartitionState::Offline => Err(format!("{topic}:{}: it is offline", it.partition)),

@@ -1,4 +1,5 @@
-//! A consumer that moves to the mirror during a planned promotion, having read more than the link.
+//! A consumer that switches from the source to the mirror during a planned promotion, after it has
+//! read records that the link has not yet copied.
 
 use client::{ClientError, ErrorCode, RawConnection};
 use futures_lite::future::or;

@@ -144,7 +144,8 @@ impl Operator<'_> {
         assignment.retain(|(_, replicas)| replicas.len() != count);
         assignment.iter_mut().for_each(|(_, it)| resize(it, count, &mut self.injector.seeded));
         self.reassign(&assignment).await.iter().for_each(|name| self.reach(name));
-        // Leaves the schedules of the regression seeds unchanged.
+        // No seed in seeds.txt with a stale consumer passes this test, so those schedules still
+        // reproduce their bugs.
         let is_selected = self.injector.machines.sim.seed() % 32 > 20;
         if count == 1 && self.injector.load.mix().has_stale_consumer && is_selected {
             self.move_with_late_metadata().await;

@@ -226,7 +226,8 @@ fn clients_may_not_move_while_a_listed_broker_lacks_the_promotion() {
             timeout: 5 * SECOND,
         };
         let (net, mut delayed_announcements) = (new.machines.sim.net(), 0);
-        // The broker that forwards the command is never behind, so each is the slow one in turn.
+        // The broker that forwards the command always has the new metadata, and the client chooses
+        // that broker. Delay each broker's metadata in turn, so that some round delays another.
         for slow in &new.nodes[1..] {
             let delay = Latency { min: SECOND / 2, jitter: Duration::ZERO };
             let faults = LinkFaults { delay, ..LinkFaults::default() };
