@@ -10,7 +10,7 @@ import time
 from cluster import BOOTSTRAP
 from confluent_kafka import (OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer,
                              TopicPartition)
-from history import ABORTED, COMMITTED, UNKNOWN, Record
+from history import ABORTED, COMMITTED, UNKNOWN, Record, partitions_of
 from report import TIMEOUT, Stalled
 
 # Short timeouts, so that the clients give up a connection within a fault.
@@ -134,3 +134,9 @@ def read_to_end(partitions, settings=None):
     finally:
         reader.close()
     return logs, ends
+
+
+def read_with_expired(history, topics, settings=None):
+    """Like `read_to_end` for all partitions of `topics`, but adds the records that have expired."""
+    logs, ends = read_to_end(partitions_of(topics), settings)
+    return history.with_expired(logs, time.time()), ends

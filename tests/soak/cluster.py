@@ -128,11 +128,11 @@ class Server(Node):
 
 
 class Cluster:
-    def __init__(self, binary, work, report):
+    def __init__(self, binary, work, report, more_defaults):
         self.binary, self.work, self.report = binary, work, report
         self.object_store = f"file://{work}/bucket"
         (work / "bucket").mkdir()
-        defaults = "".join(f'"{name}" = "{value}"\n' for name, value in DEFAULTS.items())
+        defaults = "".join(f'"{name}" = "{value}"\n' for name, value in (DEFAULTS | more_defaults).items())
         settings = 'journal = "32MiB"\nauthorization = "acl"\nallow-everyone-if-no-acl-found = true'
         limits = "".join(f"{name} = {value}\n" for name, value in LIMITS.items())
         for name in "token.keys", "password":

@@ -32,7 +32,11 @@ def last_values(log):
 class History:
     """The client threads add to it. A partition is a pair of a topic name and an index."""
 
-    def __init__(self):
+    def __init__(self, retention=None):
+        # The age in seconds at which the append-only topics delete a record, or None.
+        self.retention = retention
+        # For each append-only partition, the timestamp in seconds of each received offset.
+        self.timestamps = defaultdict(dict)
         # The outcome of each transaction, and of each keyed write outside a transaction.
         self.outcomes = {}
         # For each append-only partition, the offset of each acknowledged number, or None.
@@ -43,6 +47,19 @@ class History:
         self.received = defaultdict(dict)
         # For each partition of INPUT, the offsets that the share group received.
         self.shared = defaultdict(set)
+
+    def with_expired(self, logs, now):
+        """Completes `logs` with the records that retention may have deleted by `now`, as the first
+        group received them. A younger record that is missing stays missing."""
+        def complete(partition):
+            records = {
+                offset: Record(offset, None, value)
+                for offset, value in self.received[GROUPS[0], partition].items()
+                if self.timestamps[partition][offset] <= now - self.retention}
+            records |= {it.offset: it for it in logs[partition]}
+            return [records[it] for it in sorted(records)]
+
+        return {it: complete(it) for it in logs} if self.retention else logs
 
     def check(self, logs):
         """Yields the kind and the details of each anomaly. `logs` has each partition's records, as
@@ -153,3 +170,7 @@ def self_test():
         ("wrong last value", keyed, []),
     ]:
         assert expected in kinds(partition, log), f"the checker missed: {expected}"
+
+    history.retention, history.timestamps[source] = 10, {0: 100, 1: 101, 2: 102}
+    assert history.with_expired({source: [three]}, now=111) == {source: [one, two, three]}
+    assert history.with_expired({source: [three]}, now=110) == {source: [one, three]}

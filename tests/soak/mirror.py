@@ -4,7 +4,7 @@ import json
 import threading
 
 import history
-from clients import read_to_end
+from clients import read_with_expired
 from cluster import BOOTSTRAP
 from launcher import DevBroker
 from report import until
@@ -47,14 +47,14 @@ class Mirror(threading.Thread):
                 self.broker.run("link", "resync", "soak", topic["name"], "--yes")
         return self.status["lag_records"] == 0 and all(it["state"] == "mirroring" for it in self.status["topics"])
 
-    def check(self):
+    def check(self, recorded):
         """Promotes the mirrors, and compares them with the source, whose writers have stopped."""
         self.stopping.set()
         self.join()
         until(lambda: f"the mirrors to catch up: {self.status}", self.has_caught_up)
         self.broker.run("link", "promote", "soak", "--quiet-period", "1s")
-        partitions = history.partitions_of(self.topics)
-        logs = [read_to_end(partitions, {"bootstrap.servers": it})[0] for it in (BOOTSTRAP, self.broker.kafka)]
+        logs = [read_with_expired(recorded, self.topics, {"bootstrap.servers": it})[0]
+                for it in (BOOTSTRAP, self.broker.kafka)]
         if different := history.differences(*logs):
             self.report.anomaly("a mirror differs from its source", different)
         self.report.log(f"checked {sum(map(len, logs[1].values()))} mirrored records")

@@ -108,8 +108,9 @@ class Readers(Workload):
 
         until(lambda: f"readers that lack records: {lags()}", lambda: not lags())
 
-    def observe(self, group, partition, offset, data):
+    def observe(self, group, partition, offset, timestamp_ms, data):
         self.report.advance(group, *partition)
+        self.history.timestamps[partition][offset] = timestamp_ms / 1000
         first = self.history.received[group, partition].setdefault(offset, text(data))
         if first != text(data):
             self.report.anomaly("two values at one offset", (group, partition, offset, first))
@@ -124,7 +125,8 @@ class Readers(Workload):
                     if it.error():
                         self.report.counts[f"error in {group}: {it.error().name()}"] += 1
                         continue
-                    self.observe(group, (it.topic(), it.partition()), it.offset(), it.value())
+                    self.observe(group, (it.topic(), it.partition()), it.offset(), it.timestamp()[1],
+                                 it.value())
                     # The partition may have been revoked.
                     with suppress(KafkaException):
                         member.store_offsets(it)
@@ -139,7 +141,7 @@ class Readers(Workload):
         try:
             while not self.stopping.is_set():
                 for it in itertools.chain(*member.poll(500).values()):
-                    self.observe("sessions", (it.topic, it.partition), it.offset, it.value)
+                    self.observe("sessions", (it.topic, it.partition), it.offset, it.timestamp, it.value)
         finally:
             # A poll that raises may have moved the position past records that it never returned.
             member.close(autocommit=False)

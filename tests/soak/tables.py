@@ -4,9 +4,9 @@ import json
 import os
 import subprocess
 
-from clients import read_to_end
+from clients import read_with_expired
 from cluster import CATALOG_PORT, QUORUM, address
-from history import APPEND_ONLY, partitions_of
+from history import APPEND_ONLY
 from launcher import TARGET
 from report import TIMEOUT, until
 
@@ -25,12 +25,12 @@ def enable(cluster):
                        "--set=iceberg.sweep.interval.ms=20000")
 
 
-def check(cluster, report):
+def check(cluster, report, recorded):
     """Compares the tables with their topics, whose writers have stopped."""
     def listed():
         return [json.loads(it) for it in cluster.run("table", "list", "--json").stdout.splitlines()]
     until(lambda: f"the tables to catch up: {listed()}", lambda: [it["lag"] for it in listed()] == [0] * len(APPEND_ONLY))
-    logs, _ = read_to_end(partitions_of(APPEND_ONLY))
+    logs, _ = read_with_expired(recorded, APPEND_ONLY)
     for topic in APPEND_ONLY:
         command = [TARGET / "tools/iceberg/venv/bin/python", "-c", READER, f"http://{address(QUORUM[0])}:{CATALOG_PORT}", topic]
         rows = json.loads(subprocess.check_output(command, timeout=TIMEOUT, env=os.environ | {"no_proxy": "*"}))

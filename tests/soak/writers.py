@@ -21,14 +21,16 @@ PRODUCERS = (INPUT, 100, "none"), ("tiered", 1500, "none"), (KEYED, 0, "lz4")
 OFFSET_GROUPS = ("offsets-a", "offsets-b")
 
 
-def call_registry(node_id, path, body=None):
-    return http_json(f"http://{address(node_id)}:{REGISTRY_PORT}{path}", body, timeout=CALL_TIMEOUT)
+def call_registry(node_id, path, body=None, method=None):
+    return http_json(f"http://{address(node_id)}:{REGISTRY_PORT}{path}", body, method, CALL_TIMEOUT)
 
 
 class Writers(Workload):
     def start(self):
         # The last acknowledged offset of each of OFFSET_GROUPS, and the name of each schema id.
         self.committed, self.schemas = {}, {}
+        # The registration time of each subject that has not expired, oldest first.
+        self.subjects = {}
         for topic, padding, codec in PRODUCERS:
             for partition in partitions_of({topic: {**APPEND_ONLY, **COMPACTED}[topic]}):
                 self.report.expect("produce", *partition)
@@ -110,8 +112,10 @@ class Writers(Workload):
     def register_schema(self):
         """Registers a schema at one node, and expects to find it at once at another."""
         self.stopping.wait(random.uniform(0, 3))
+        self.delete_expired_subjects()
         name, (writer, reader) = f"R{next(numbers)}", random.sample(QUORUM, 2)
         schema = json.dumps({"type": "record", "name": name, "fields": []})
+        self.subjects[name] = time.time()
         schema_id = call_registry(writer, f"/subjects/{name}/versions", {"schema": schema})["id"]
         if self.schemas.setdefault(schema_id, name) != name:
             self.report.anomaly("schema id is used twice", (name, self.schemas[schema_id]))
@@ -125,6 +129,20 @@ class Writers(Workload):
         if found != schema_id:
             self.report.anomaly("schema is not found", f"{name} has id {found} at node {reader}")
         self.attach_contract(name, writer, reader)
+
+    def delete_expired_subjects(self):
+        retention, node_id = self.history.retention, random.choice(QUORUM)
+        for name in [it for it, at in self.subjects.items() if retention and at < time.time() - retention]:
+            # The outcome of a failed deletion is unknown, so the final check skips the subject.
+            self.subjects[name] = 0
+            for query in "", "?permanent=true":
+                try:
+                    call_registry(node_id, f"/subjects/{name}{query}", method="DELETE")
+                except urllib.error.HTTPError as error:
+                    if error.code != 404:
+                        raise
+            del self.subjects[name]
+            self.report.counts["subjects deleted"] += 1
 
     def attach_contract(self, name, *nodes):
         """Sends one change of the metadata to several nodes, which must add only one version."""
@@ -166,6 +184,8 @@ class Writers(Workload):
             with closing(consumer(group)) as client:
                 self.check_offset(group, client, TIMEOUT)
         for schema_id, name in self.schemas.items():
+            if not self.subjects.get(name):
+                continue
             found = json.loads(call_registry(node_id, f"/schemas/ids/{schema_id}")["schema"])
             if found["name"] != name:
                 self.report.anomaly("schema id has changed", (schema_id, name, found))
