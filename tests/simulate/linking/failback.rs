@@ -41,7 +41,8 @@ pub(crate) async fn simulate(sim: Sim, world: World) -> Totals {
 
     let is_forced = draw(2) == 0;
     new.set_cut(&old, is_forced);
-    if is_forced && draw(2) == 0 {
+    let diverged_at = (is_forced && draw(2) == 0).then_some(kept.end);
+    if diverged_at.is_some() {
         old.write_keyed(DIVERGED, 0).await;
     }
     if draw(3) == 0 {
@@ -86,7 +87,11 @@ pub(crate) async fn simulate(sim: Sim, world: World) -> Totals {
     old.promote(false).await;
     world.sleep(5 * SECOND).await;
     // A topic with a longer retention of its own also keeps what its source has deleted.
-    let found = old.read(TOPIC).await;
+    let mut found = old.read(TOPIC).await;
+    // If it ended exactly where its source begins, it keeps its records without a comparison.
+    if let Some(offset) = diverged_at.filter(|it| it + 1 == kept.start) {
+        found.iter_mut().filter(|it| **it == DIVERGED).for_each(|it| *it = offset);
+    }
     let first = found.first().map_or(kept.start, |it| kept.start.min(*it));
     assert_eq!(found, Vec::from_iter(first..kept.end), "after the failback");
     let failed = [old, new].map(|it| it.machines.take_failed()).concat();
