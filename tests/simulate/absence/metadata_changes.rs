@@ -64,3 +64,38 @@ fn a_native_fetch_is_authorized_while_its_topic_is_deleted_and_restored() {
         assert_eq!(codes.take(), expected.map(ErrorCode::code).into());
     });
 }
+
+/// An only replica needs no controller to commit, so its broker cannot know of the deletion.
+#[test]
+fn a_record_that_an_isolated_broker_adds_to_a_deleted_topic_can_be_restored() {
+    run_scenario(1, async |fixture| {
+        let (admin, net) = (fixture.admin(), fixture.sim.net());
+        fixture.reassign(0, &[3]).await;
+        let producer = Producer::new(&connect(&fixture.world, false).await, Default::default());
+        let send = async || {
+            let sent = producer.as_ref().unwrap().send(Record::to(TOPIC).partition(0).value("v"));
+            sent.await.unwrap().await.unwrap()
+        };
+        send().await;
+        let set_cut = |is_cut| {
+            for coordinator in coordinators().map(ClusterNode::machine) {
+                net.set_cut(coordinator, ABSENT_BROKER.machine(), is_cut);
+                net.set_cut(ABSENT_BROKER.machine(), coordinator, is_cut);
+            }
+        };
+        set_cut(true);
+        fixture.world.sleep(Duration::from_secs(5)).await;
+        let other = admin_at(&fixture.world, ClusterNode::broker(1)).await;
+        other.delete_topic(TOPIC).await.unwrap();
+        other.create_topic(&NewTopic::named(TOPIC).partitions(1)).await.unwrap();
+        send().await;
+        set_cut(false);
+        fixture.world.sleep(Duration::from_secs(10)).await;
+        admin.restore_topic(TOPIC, None, Some("old")).await.unwrap();
+        fixture.world.sleep(Duration::from_secs(1)).await;
+        for (name, end) in [(TOPIC, 0), ("old", 2)] {
+            let found = admin.list_offset(name, 0, OffsetQuery::Latest).await.unwrap();
+            assert_eq!(found.offset, Some(end), "{name}");
+        }
+    });
+}

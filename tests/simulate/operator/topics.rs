@@ -207,7 +207,11 @@ impl Operator<'_> {
             }
             self.reach(&topic.name);
         }
-        load.start(&[Role::Producers]);
+        // Until it has caught up, the paused broker accepts records for an old partition whose only
+        // replica it has (docs/user/status.md).
+        if !self.injector.has_sole_replicas {
+            load.start(&[Role::Producers]);
+        }
         self.sleep(0..2_000).await;
         // Until it has caught up, the paused broker may serve the records of the old topic.
         self.injector.recover_fully().await;
