@@ -65,7 +65,8 @@ fn a_native_fetch_is_authorized_while_its_topic_is_deleted_and_restored() {
     });
 }
 
-/// An only replica needs no controller to commit, so its broker cannot know of the deletion.
+/// With replication factor 1, a broker that is cut off from the controller keeps acknowledging
+/// writes, and does not learn that their topic has been deleted.
 #[test]
 fn a_record_that_an_isolated_broker_adds_to_a_deleted_topic_can_be_restored() {
     run_scenario(1, async |fixture| {

@@ -88,7 +88,8 @@ pub(crate) async fn simulate(sim: Sim, world: World) -> Totals {
     world.sleep(5 * SECOND).await;
     // A topic with a longer retention of its own also keeps what its source has deleted.
     let mut found = old.read(TOPIC).await;
-    // If it ended exactly where its source begins, it keeps its records without a comparison.
+    // If the old cluster's log ended at the new cluster's log start offset, the logs did not
+    // overlap. The link then could not detect the divergent record, so that record may remain.
     if let Some(offset) = diverged_at.filter(|it| it + 1 == kept.start) {
         found.iter_mut().filter(|it| **it == DIVERGED).for_each(|it| *it = offset);
     }

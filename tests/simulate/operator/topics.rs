@@ -207,8 +207,8 @@ impl Operator<'_> {
             }
             self.reach(&topic.name);
         }
-        // Until it has caught up, the paused broker accepts records for an old partition whose only
-        // replica it has (docs/user/status.md).
+        // With replication factor 1, the paused broker can resume with stale metadata and
+        // acknowledge writes to the deleted topic (docs/user/status.md).
         if !self.injector.has_sole_replicas {
             load.start(&[Role::Producers]);
         }
