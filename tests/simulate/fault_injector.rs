@@ -332,7 +332,7 @@ impl FaultInjector {
     /// down.
     fn check_exited_nodes(&mut self) {
         for (member, why) in self.machines.take_failed() {
-            let now = self.world.now();
+            let exit = self.machines.exit_time(member);
             match self.expected_failures.get(&member) {
                 Some(ExpectedFailure::Damaged) => {
                     tracing::info!(?member, why, "the node rejected its damaged directory");
@@ -340,7 +340,7 @@ impl FaultInjector {
                     self.machines.replace_disk(member, self.seeded.bits());
                     self.expected_failures.remove(&member);
                 }
-                Some(ExpectedFailure::Failing(until)) if until.is_none_or(|until| now < until) => {
+                Some(ExpectedFailure::Failing(until)) if until.is_none_or(|until| exit < until) => {
                     tracing::info!(?member, why, "the broker exited as expected");
                     if !why.contains("quorum was recovered") {
                         self.mark("", "a broker exits after a disk failure");

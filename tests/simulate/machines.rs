@@ -121,6 +121,8 @@ pub(crate) struct Machines {
     starts: Rc<RefCell<BTreeMap<u8, (usize, usize)>>>,
     /// The results of nodes that exited without being killed.
     ended: Rc<RefCell<BTreeMap<ClusterNode, Result<(), String>>>>,
+    /// When each node last exited without being killed.
+    exit_times: Rc<RefCell<BTreeMap<ClusterNode, runtime::Nanos>>>,
     ends: Rc<Notify>,
 }
 
@@ -150,6 +152,7 @@ impl Machines {
             reports_offline: false,
             moves_at_random: false,
             ended: Rc::default(),
+            exit_times: Rc::default(),
             ends: Rc::default(),
         }
     }
@@ -274,6 +277,8 @@ impl Machines {
                 }
             };
             ended.borrow_mut().insert(member, outcome);
+            let now = machines.sim.world(member.machine()).now();
+            machines.exit_times.borrow_mut().insert(member, now);
             machines.ends.notify_all();
         });
     }
@@ -299,6 +304,11 @@ impl Machines {
         while !self.ended.borrow().contains_key(&member) {
             self.ends.notified().await;
         }
+    }
+
+    /// When a node from [`Self::take_failed`] exited.
+    pub(crate) fn exit_time(&self, member: ClusterNode) -> runtime::Nanos {
+        self.exit_times.borrow()[&member]
     }
 
     /// The nodes that exited with an error since the last call, with their errors.

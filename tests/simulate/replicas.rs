@@ -28,10 +28,13 @@ pub(crate) enum Agreement {
     FromCommonStart,
     /// Only the end offset, because each replica compacts on its own.
     EndOffset,
+    /// Only the end offset up to the high watermark before the shutdown. Coordinators write without
+    /// a request, also while some of their followers have already stopped.
+    HighWatermark,
 }
 
-/// The topic name and the replicas of each partition.
-pub(crate) type Assignment = BTreeMap<TopicPartition, (String, Vec<i32>)>;
+/// The topic name and the replicas of each partition, and its high watermark if it is internal.
+pub(crate) type Assignment = BTreeMap<TopicPartition, (String, Vec<i32>, Option<i64>)>;
 
 /// Waits for the followers, and returns the assignment.
 pub(crate) async fn assigned(world: &World) -> Assignment {
@@ -43,7 +46,13 @@ pub(crate) async fn assigned(world: &World) -> Assignment {
         let topic =
             admin.describe_topic(name).await.expect("a healthy cluster describes its topics");
         for partition in &topic.partitions {
-            assigned.insert(id_of(&topic, partition), (name.clone(), partition.replicas.clone()));
+            let mut high_watermark = None;
+            if name.starts_with("__") {
+                let end = admin.list_offset(name, partition.index, OffsetQuery::Latest).await;
+                high_watermark = end.expect("a healthy cluster lists offsets").offset;
+            }
+            let replicas = partition.replicas.clone();
+            assigned.insert(id_of(&topic, partition), (name.clone(), replicas, high_watermark));
         }
     }
     assigned
@@ -150,14 +159,14 @@ pub(crate) async fn compare(
     for (broker, id) in brokers().zip(1..) {
         let note = async |log: Log| {
             let partition = log.partition();
-            if assigned.get(&partition).is_some_and(|(_, replicas)| replicas.contains(&id)) {
+            if assigned.get(&partition).is_some_and(|(_, replicas, _)| replicas.contains(&id)) {
                 epochs.entry(partition).or_default().push(log.latest_epochs(usize::MAX));
                 copies.entry(partition).or_default().push(read(id, &log).await);
             }
         };
         recover(machines, machines.sim.disk(broker.machine()), note).await;
     }
-    for (partition, (name, wanted)) in &assigned {
+    for (partition, (name, wanted, high_watermark)) in &assigned {
         let copies = copies.entry(*partition).or_default();
         // A log's first epoch may have lost its first records, and one at its end has none.
         let epochs = epochs.entry(*partition).or_default();
@@ -170,6 +179,13 @@ pub(crate) async fn compare(
             Agreement::FromCommonStart => crate::tiering::align(copies),
             Agreement::EndOffset => {
                 copies.iter_mut().for_each(|it| (it.start, it.bytes) = (0, Vec::new()));
+            }
+            Agreement::HighWatermark => {
+                let end = high_watermark.expect("an internal topic");
+                for it in copies.iter_mut() {
+                    assert!(it.end >= end, "{name} ends below {end} on broker {}", it.broker);
+                    (it.start, it.end, it.bytes) = (0, end, Vec::new());
+                }
             }
         }
         let found = compare_copies(wanted, copies);

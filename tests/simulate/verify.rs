@@ -73,7 +73,7 @@ pub(crate) async fn everything(injector: &mut FaultInjector) {
 fn agreement(load: &Load, name: &str) -> Agreement {
     let (topic, model) = (load.mix().topics.iter().find(|it| it.name == name), load.model());
     match topic {
-        None if name.starts_with("__") => Agreement::EndOffset,
+        None if name.starts_with("__") => Agreement::HighWatermark,
         Some(it) if model.compacted.contains(&it.label()) => Agreement::EndOffset,
         Some(it) if it.has(Feature::Tiered) || model.expired.contains_key(&it.label()) => {
             Agreement::FromCommonStart
