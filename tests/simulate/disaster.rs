@@ -305,14 +305,19 @@ impl Schedule {
         self.model.check_compacted(&self.site, has_new_disks).await;
     }
 
-    async fn restore(&mut self) {
-        let lost = self.site.admin().await;
-        let lost =
-            eventually(&self.world, "the cluster id", async || lost.describe_cluster().await).await;
+    /// Stops the running cluster, and starts another one with the same store.
+    async fn start_empty_cluster(&mut self) {
         self.site.kill_all();
         self.replace_site();
         self.site.start_all();
         self.site.until_brokers_serve().await;
+    }
+
+    async fn restore(&mut self) {
+        let lost = self.site.admin().await;
+        let lost =
+            eventually(&self.world, "the cluster id", async || lost.describe_cluster().await).await;
+        self.start_empty_cluster().await;
         let (cluster, store) = (self.site.connect().await, ObjectStore::simulated(&self.objects));
         let run = async |dry_run| {
             let options = RestoreOptions {

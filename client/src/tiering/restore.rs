@@ -16,6 +16,7 @@ use security::backup_key::BackupKey;
 use super::{ReadError, StoreReader};
 use crate::{Admin, ClientError, Cluster, ErrorCode};
 
+mod checkpoint_copies;
 mod groups;
 mod leaders;
 mod settings;
@@ -159,6 +160,7 @@ pub async fn restore(
     }
     if !topics.is_empty() && !options.dry_run {
         this.take_over(&rivals).await?;
+        this.copy_checkpoints(&topics).await?;
     }
     let existing = this.admin.list_topics().await?.iter().map(|it| it.id).collect();
     let planned = this.plan_topics(&source, topics, &existing).await?;

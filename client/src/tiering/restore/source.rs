@@ -166,6 +166,17 @@ impl Restore<'_> {
         Ok(())
     }
 
+    /// The other clusters into which the lost one has been restored.
+    pub(super) async fn successors(&self) -> Result<Vec<String>, RestoreError> {
+        let (directory, mut ids) = (replaced_directory(&self.report.cluster_id), Vec::new());
+        let prefix = format!("{directory}/by-");
+        let note =
+            |it: runtime::ObjectInfo| ids.extend(it.key.strip_prefix(&prefix).map(From::from));
+        self.store.for_each(&directory, note).await?;
+        ids.retain(|id: &String| *id != self.own_id);
+        Ok(ids)
+    }
+
     pub(super) async fn put_marker(&self, key: &str) -> Result<(), RestoreError> {
         let StoreReader { world, store } = self.store;
         let put = async || store.put(world, key, vec![self.own_id.clone().into()]).await;

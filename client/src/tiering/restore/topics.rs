@@ -8,7 +8,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use metadata::config::{REMOTE_STORAGE_ENABLE, is_set};
 use metadata::recovery::{LEADER_EPOCH_STEP, generation};
 use metadata::remote::backup::{PartitionBackup, TopicBackup, missing_offsets};
-use metadata::remote::checkpoint::{Checkpoint, newest_of_cluster};
+use metadata::remote::checkpoint::{Checkpoint, CheckpointKey, newest_of_cluster};
 use metadata::remote::objects::{Namespace, ObjectKey};
 use metadata::remote::{RemoteLog, RemoteSegment, RestoredPartition, RestoredTopic};
 use protocol::{LeaderEpoch, TopicId, TopicPartition};
@@ -29,6 +29,10 @@ pub(super) struct FoundTopic {
     version: i64,
     /// Whether it has checkpoints of remote logs.
     was_tiered: bool,
+    /// Whether an earlier restore has given it to a cluster other than this one.
+    has_successor: bool,
+    /// The checkpoint that describes it instead of the backup, unless that has a copy already.
+    pub(super) checkpoint_to_copy: Option<CheckpointKey>,
 }
 
 /// A topic to create, and what its leaders will find in the store.
@@ -51,6 +55,10 @@ struct Examined {
 }
 
 impl FoundTopic {
+    fn new(backup: TopicBackup, version: i64) -> Self {
+        Self { backup, version, was_tiered: false, has_successor: false, checkpoint_to_copy: None }
+    }
+
     /// The topic with empty partitions, for a check that needs no objects.
     pub(super) fn without_offsets(&self, replication_factor: Option<i16>) -> RestoredTopic {
         let backup = &self.backup;
@@ -80,7 +88,7 @@ impl FoundTopic {
             configs: topic.configs,
             partitions: known.map(|it| it.backup.partitions).unwrap_or_default(),
         };
-        let mut found = Self { backup, version, was_tiered: false };
+        let mut found = Self::new(backup, version);
         found.grow_to(topic.partitions as usize);
         found
     }
@@ -93,11 +101,8 @@ impl Restore<'_> {
         source: &Source,
     ) -> Result<Vec<FoundTopic>, RestoreError> {
         let version = source.newest.metadata_version;
-        let known = source
-            .newest
-            .topics
-            .iter()
-            .map(|it| (it.id, FoundTopic { backup: it.clone(), version, was_tiered: false }));
+        let known =
+            source.newest.topics.iter().map(|it| (it.id, FoundTopic::new(it.clone(), version)));
         let mut topics: BTreeMap<TopicId, FoundTopic> = known.collect();
         let mut keys = Vec::new();
         for namespace in Namespace::ALL {
@@ -105,11 +110,16 @@ impl Restore<'_> {
         }
         let mut stored: BTreeSet<_> = keys.iter().map(|it| it.partition).collect();
         let mut unknown = BTreeMap::new();
-        for (id, key) in &newest_of_cluster(&self.report.cluster_id, &keys) {
+        let copied = self.copied_checkpoints().await?;
+        for (id, key) in &newest_of_cluster(&self.report.cluster_id, keys.iter().chain(&copied)) {
             if key.metadata_version <= version && topics.contains_key(id) {
                 continue;
             }
-            let checkpoint = match self.store.checkpoint(key).await {
+            let read = match copied.contains(key) {
+                true => self.read_copy(key).await,
+                false => self.store.checkpoint(key).await,
+            };
+            let checkpoint = match read {
                 Ok(checkpoint) if checkpoint.cluster_id == self.report.cluster_id => checkpoint,
                 Err(error @ ReadError::Request(_)) => return Err(error.into()),
                 // With the older settings of the backup, the topic could delete its records.
@@ -130,13 +140,14 @@ impl Restore<'_> {
             let name = checkpoint.topic.name.clone();
             if key.metadata_version > version || may_be_lost && self.options.topics.contains(&name)
             {
-                let updated = FoundTopic::update(topics.remove(id), checkpoint);
+                let mut updated = FoundTopic::update(topics.remove(id), checkpoint);
+                updated.checkpoint_to_copy = (!copied.contains(key)).then_some(*key);
                 if may_be_lost && self.report.cluster_id == self.own_id {
                     // The cluster's present topic of that name is not what the operator asks for.
                     topics.retain(|_, it| it.backup.name != name || it.version < version);
                 }
                 topics.insert(*id, updated);
-            } else if may_be_lost {
+            } else if may_be_lost && self.admin.list_topics().await?.iter().all(|it| it.id != *id) {
                 let hint = format!("to restore it, repeat the command with --topic {name}");
                 unknown.insert(
                     *id,
@@ -172,7 +183,38 @@ impl Restore<'_> {
         if self.options.topics.is_empty() {
             self.report.left_out.extend(unknown.into_values());
         }
-        self.select(topics.into_values().collect())
+        let mut topics = self.select(topics.into_values().collect())?;
+        self.apply_successors(&mut topics, &keys).await?;
+        Ok(topics)
+    }
+
+    /// Gives each topic the settings of the last cluster that it was restored into. That cluster's
+    /// records are restored too, and the lost cluster's retention could delete them.
+    async fn apply_successors(
+        &mut self,
+        topics: &mut [FoundTopic],
+        keys: &[CheckpointKey],
+    ) -> Result<(), RestoreError> {
+        let successors = self.successors().await?;
+        let newest = Vec::from_iter(successors.iter().map(|id| newest_of_cluster(id, keys)));
+        for topic in topics {
+            let keys = newest.iter().filter_map(|it| it.get(&topic.backup.id));
+            let Some(key) = keys.max_by_key(|it| it.leader_epoch) else { continue };
+            let Checkpoint { cluster_id, topic: described, .. } =
+                match self.store.checkpoint(key).await {
+                    // Its leader has replaced it, so the cluster still runs.
+                    Err(ReadError::Missing(_)) => continue,
+                    read => read?,
+                };
+            self.report.notes.push(format!(
+                "topic {} gets the settings and records of cluster {cluster_id}, into which it was \
+                 restored before; --from-cluster {cluster_id} has that cluster's group offsets",
+                topic.backup.name
+            ));
+            (topic.backup.configs, topic.has_successor) = (described.configs, true);
+            topic.grow_to(described.partitions as usize);
+        }
+        Ok(())
     }
 
     fn select(&self, mut topics: Vec<FoundTopic>) -> Result<Vec<FoundTopic>, RestoreError> {
@@ -222,14 +264,14 @@ impl Restore<'_> {
         let examined =
             stream::iter(all.collect::<Vec<_>>()).map(examine).buffered(CONCURRENT_PARTITIONS);
         let mut examined = examined.try_collect::<Vec<_>>().await?.into_iter();
-        let plan = |FoundTopic { backup, .. }: FoundTopic| {
+        let plan = |FoundTopic { backup, has_successor, .. }: FoundTopic| {
             let TopicBackup { id, name, replication_factor, configs, partitions } = backup;
             let (mut restored, mut all, mut left_out) = (Vec::new(), Vec::new(), Vec::new());
             let own: Vec<_> = examined.by_ref().take(partitions.len()).collect();
             let own = own.into_iter().collect::<Result<Vec<_>, _>>();
             let own = own.map_err(|error| format!("topic {name}: {error}"))?;
-            let end =
-                |it: &Examined| if existing.contains(&id) { it.old_end } else { it.offsets.end };
+            let was_restored = existing.contains(&id) || has_successor;
+            let end = |it: &Examined| if was_restored { it.old_end } else { it.offsets.end };
             let old_ends = own.iter().map(end).collect();
             for (partition, it) in partitions_of(id).zip(own) {
                 let Examined { offsets, mut lost, .. } = it;
