@@ -306,7 +306,7 @@ impl Machines {
         }
     }
 
-    /// When a node from [`Self::take_failed`] exited.
+    /// When the node last exited by itself. Panics if it never has.
     pub(crate) fn exit_time(&self, member: ClusterNode) -> runtime::Nanos {
         self.exit_times.borrow()[&member]
     }

@@ -28,12 +28,13 @@ pub(crate) enum Agreement {
     FromCommonStart,
     /// Only the end offset, because each replica compacts on its own.
     EndOffset,
-    /// Only the end offset up to the high watermark before the shutdown. Coordinators write without
-    /// a request, also while some of their followers have already stopped.
+    /// Each replica must reach the high watermark from before the shutdown. End offsets may differ,
+    /// because a group coordinator can still append after a follower has stopped.
     HighWatermark,
 }
 
-/// The topic name and the replicas of each partition, and its high watermark if it is internal.
+/// For each partition: the topic name, the broker ids of the replicas, and the high watermark.
+/// Only partitions of internal topics have the high watermark.
 pub(crate) type Assignment = BTreeMap<TopicPartition, (String, Vec<i32>, Option<i64>)>;
 
 /// Waits for the followers, and returns the assignment.

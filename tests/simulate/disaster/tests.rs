@@ -201,7 +201,7 @@ fn records_from_between_two_restores_of_one_cluster_are_neither_deleted_nor_skip
         it.set(&[TIERING, &[("retention.ms", "600000")]].concat()).await;
         it.write(10).await;
         it.settle().await;
-        // The group has read records that are never uploaded.
+        // Only 10 records are uploaded, so a commit at 15 stands for records lost with the cluster.
         let committed = [GroupOffset { topic: TIERED.into(), partition: 0, offset: 15 }];
         admin.set_group_offsets("group", &committed).await.unwrap();
         it.take(Step::Wait).await;

@@ -43,7 +43,8 @@ impl Restore<'_> {
         self.store.read(&self.key_of_copy(key), INDEX_BYTES_MAX, decode).await
     }
 
-    /// Copies the checkpoints that `topics` were read from. Call it before any topic is created.
+    /// Copies the checkpoints that supplied the settings of `topics`. This must happen before the
+    /// topics are created, because their new leaders delete the originals.
     pub(super) async fn copy_checkpoints(&self, topics: &[FoundTopic]) -> Result<(), ReadError> {
         // A cluster that restores its own topics goes on writing backups, which then include them.
         if self.report.cluster_id == self.own_id {

@@ -166,7 +166,7 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// The other clusters into which the lost one has been restored.
+    /// Returns the ids of the clusters that the lost cluster was restored into, except this one.
     pub(super) async fn successors(&self) -> Result<Vec<String>, RestoreError> {
         let (directory, mut ids) = (replaced_directory(&self.report.cluster_id), Vec::new());
         let prefix = format!("{directory}/by-");

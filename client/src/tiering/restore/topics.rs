@@ -29,9 +29,10 @@ pub(super) struct FoundTopic {
     version: i64,
     /// Whether it has checkpoints of remote logs.
     was_tiered: bool,
-    /// Whether an earlier restore has given it to a cluster other than this one.
+    /// Whether the topic was restored into another cluster before, which may have added records.
     has_successor: bool,
-    /// The checkpoint that describes it instead of the backup, unless that has a copy already.
+    /// The checkpoint that the topic's settings were read from. `None` if they are from the backup,
+    /// or if an earlier restore has already copied the checkpoint.
     pub(super) checkpoint_to_copy: Option<CheckpointKey>,
 }
 
@@ -188,8 +189,8 @@ impl Restore<'_> {
         Ok(topics)
     }
 
-    /// Gives each topic the settings of the last cluster that it was restored into. That cluster's
-    /// records are restored too, and the lost cluster's retention could delete them.
+    /// If a topic was restored into another cluster before, takes its settings from that cluster.
+    /// The records added there are restored too, and the original retention could delete them.
     async fn apply_successors(
         &mut self,
         topics: &mut [FoundTopic],
@@ -202,7 +203,8 @@ impl Restore<'_> {
             let Some(key) = keys.max_by_key(|it| it.leader_epoch) else { continue };
             let Checkpoint { cluster_id, topic: described, .. } =
                 match self.store.checkpoint(key).await {
-                    // Its leader has replaced it, so the cluster still runs.
+                    // It was deleted after the listing, so its cluster is still running.
+                    // `until_stopped` checks for that.
                     Err(ReadError::Missing(_)) => continue,
                     read => read?,
                 };
