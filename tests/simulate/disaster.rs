@@ -2,7 +2,8 @@
 //!
 //! Each step writes records, does one thing at random, and then compares the running cluster and
 //! the store with a model of every record that was ever uploaded ([`model`]). Half of the schedules
-//! also keep transactions open across the steps ([`transactions`]).
+//! also keep transactions open across the steps ([`transactions`]), and half repeat their restores
+//! ([`repeats`]).
 
 use std::time::Duration;
 
@@ -18,12 +19,14 @@ use crate::health::eventually;
 use crate::mix::pick;
 
 mod model;
+mod repeats;
 mod site;
 #[cfg(test)]
 mod tests;
 mod transactions;
 
 use model::Model;
+use repeats::Repeats;
 pub(crate) use site::back_up;
 use site::{BROKERS, Site};
 use transactions::Transactions;
@@ -66,9 +69,11 @@ const STEPS: [(Step, u64, &str); 11] = [
     (Step::StartCopy, 1, "disaster: a copy of the running cluster deletes its topics"),
 ];
 
+const REPEATED: &str = "disaster: a restore is repeated after deletions";
+
 /// The names of the steps, which a long run must all have taken.
 pub(crate) fn marks() -> impl Iterator<Item = &'static str> {
-    STEPS.iter().map(|it| it.2)
+    STEPS.iter().map(|it| it.2).chain([REPEATED])
 }
 
 struct Schedule {
@@ -84,6 +89,7 @@ struct Schedule {
     backups: Vec<Backup>,
     model: Model,
     transactions: Option<Transactions>,
+    repeats: Option<Repeats>,
 }
 
 pub(crate) async fn simulate(sim: Sim, world: World) -> Totals {
@@ -92,6 +98,7 @@ pub(crate) async fn simulate(sim: Sim, world: World) -> Totals {
     if sim.seed() % 8 >= 4 {
         this.transactions = Some(Transactions::start(&this.site, new_topic, sim.seed()).await);
     }
+    this.repeats = (sim.seed() % 32 >= 16).then(|| Repeats::new(sim.seed()));
     match this.seeded.below(10) {
         0..4 => this.configure(false).await,
         4..7 => this.enable_late().await,
@@ -116,6 +123,11 @@ pub(crate) async fn simulate(sim: Sim, world: World) -> Totals {
         }
         this.objects.set_faults(ObjectFaults::default());
         this.check(step == Step::Restore).await;
+        if let Some(repeats) = &mut this.repeats
+            && repeats.advance(&this.site, &this.objects).await
+        {
+            *totals.marks.entry((REPEATED, "")).or_default() += 1;
+        }
     }
     this.site.heal();
     if let Some(transactions) = &mut this.transactions {
@@ -156,6 +168,7 @@ impl Schedule {
             backups,
             model,
             transactions: None,
+            repeats: None,
         };
         this.create_topics().await;
         this
@@ -314,14 +327,26 @@ impl Schedule {
     }
 
     async fn restore(&mut self) {
+        if let Some(repeats) = &mut self.repeats {
+            repeats.prepare(&self.site).await;
+        }
         let lost = self.site.admin().await;
         let lost =
             eventually(&self.world, "the cluster id", async || lost.describe_cluster().await).await;
+        self.restore_from(lost.cluster_id.as_deref(), false).await;
+        if self.repeats.as_mut().is_some_and(Repeats::draw_second_loss) {
+            self.restore_from(lost.cluster_id.as_deref(), true).await;
+        }
+        self.repeats.iter_mut().for_each(|it| it.from_cluster.clone_from(&lost.cluster_id));
+    }
+
+    async fn restore_from(&mut self, cluster_id: Option<&str>, allow_outdated: bool) {
         self.start_empty_cluster().await;
         let (cluster, store) = (self.site.connect().await, ObjectStore::simulated(&self.objects));
         let run = async |dry_run| {
             let options = RestoreOptions {
-                from_cluster: lost.cluster_id.clone(),
+                from_cluster: cluster_id.map(str::to_owned),
+                allow_outdated,
                 dry_run,
                 ..RestoreOptions::default()
             };

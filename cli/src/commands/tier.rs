@@ -24,7 +24,7 @@ pub(crate) enum TierCommand {
     #[command(after_help = "\
 Start the new cluster with the lost cluster's --object-storage first, and run this as a super user. The
 new cluster takes over the objects, so the old one must never run again. The command prints which offsets
-are missing, and can be repeated: topics, group offsets and users that exist stay as they are.
+are missing, and can be repeated: what you have changed or deleted since stays as it is.
 See docs/user/runbooks/disaster-recovery.md.
 
 Exit code: 0 if everything in the object store was restored, and 1 if something is named as left out.

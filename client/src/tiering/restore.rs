@@ -3,7 +3,7 @@
 //! The settings and ACLs come before the topics, so that no record is ever readable without them,
 //! and the users come last, so that no client is admitted before its group has its offsets.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use crate::{Admin, ClientError, Cluster, ErrorCode};
 mod checkpoint_copies;
 mod groups;
 mod leaders;
+mod markers;
 mod settings;
 mod source;
 mod topics;
@@ -35,6 +36,9 @@ pub struct RestoreOptions {
     pub replication_factor: Option<i16>,
     /// The key with which the lost cluster encrypted its credentials.
     pub key: Option<BackupKey>,
+    /// Whether to restore all of a cluster that was already restored into another one. That brings
+    /// back what the other cluster has deleted.
+    pub allow_outdated: bool,
     /// Whether to only compute the report.
     pub dry_run: bool,
 }
@@ -108,6 +112,9 @@ pub enum RestoreError {
     /// The cluster with this id still uses the objects.
     #[error("cluster {0} is still running and uses these objects; stop it before restoring")]
     StillRunning(String),
+    /// The same topics are being restored into the cluster with this id.
+    #[error("the same topics are being restored into cluster {0}; only one cluster can have them")]
+    Concurrent(String),
     /// The object store cannot be read or written.
     #[error(transparent)]
     Store(#[from] ReadError),
@@ -130,6 +137,10 @@ struct Restore<'a> {
     on_event: &'a dyn Fn(RestoreEvent),
     /// The id of the new cluster.
     own_id: String,
+    /// The names of the topics that the new cluster had before this restore.
+    existing: BTreeMap<TopicId, String>,
+    /// The new cluster's markers for the selected topics.
+    markers: BTreeMap<TopicId, markers::TopicMarker>,
     report: RestoreReport,
 }
 
@@ -149,8 +160,8 @@ pub async fn restore(
         let message = "the new cluster uses an older format level; run 'corelog cluster finalize'";
         return Err(RestoreError::Options(message.to_owned()));
     }
-    let mut this =
-        Restore { admin, store, options, on_event, own_id, report: RestoreReport::default() };
+    let (existing, markers, report) = Default::default();
+    let mut this = Restore { admin, store, options, on_event, own_id, existing, markers, report };
     let (mut source, mut settings, mut topics) = this.survey().await?;
     this.check_same_store().await?;
     let (rivals, has_waited) = this.until_stopped(&source, &topics).await?;
@@ -159,23 +170,25 @@ pub async fn restore(
         (source, settings, topics) = this.survey().await?;
     }
     if !topics.is_empty() && !options.dry_run {
+        this.announce(&topics, &rivals).await?;
         this.take_over(&rivals).await?;
+        this.mark_time().await?;
         this.copy_checkpoints(&topics).await?;
     }
-    let existing = this.admin.list_topics().await?.iter().map(|it| it.id).collect();
-    let planned = this.plan_topics(&source, topics, &existing).await?;
+    let planned = this.plan_topics(&source, topics).await?;
     this.restore_settings(&settings).await?;
     let mut ends = groups::Ends::new();
     for topic in planned {
-        this.create_topic(topic, &existing, &mut ends).await?;
+        this.create_topic(topic, &mut ends).await?;
     }
     if !options.dry_run {
         this.until_recovered().await?;
         this.abort_lost_transactions().await;
     }
     this.compare_with_leaders().await?;
-    this.restore_groups(&source.backups, &ends).await;
+    this.restore_groups(&source.backups, &ends).await?;
     this.restore_users(settings).await?;
+    this.mark_time().await?;
     Ok(this.report)
 }
 
@@ -202,6 +215,8 @@ impl Restore<'_> {
     ) -> Result<(source::Source, settings::Settings, Vec<topics::FoundTopic>), RestoreError> {
         self.report = RestoreReport::default();
         let source = self.find_source().await?;
+        let listed = self.admin.list_topics().await?;
+        self.existing = listed.into_iter().map(|it| (it.id, it.name)).collect();
         let (settings, mut topics) = (self.read_settings(&source)?, Vec::new());
         for topic in self.find_topics(&source).await? {
             if self.is_valid(topic.without_offsets(self.options.replication_factor)).await? {
@@ -240,11 +255,10 @@ impl Restore<'_> {
     async fn create_topic(
         &mut self,
         topic: topics::PlannedTopic,
-        existing: &BTreeSet<TopicId>,
         ends: &mut groups::Ends,
     ) -> Result<(), RestoreError> {
         let topics::PlannedTopic { restored, offsets, old_ends, left_out } = topic;
-        let (name, is_restored) = (restored.name.clone(), existing.contains(&restored.id));
+        let (id, name) = (restored.id, restored.name.clone());
         let has_succeeded = if self.options.dry_run {
             self.is_valid(restored).await?
         } else {
@@ -252,9 +266,12 @@ impl Restore<'_> {
             self.topic_succeeded(&name, outcome)?
         };
         if has_succeeded {
-            self.report
-                .notes
-                .extend(is_restored.then(|| format!("topic {name} is already restored")));
+            if self.existing.contains_key(&id) {
+                self.report.notes.push(format!("topic {name} is already restored"));
+                self.mark_created(id, old_ends.clone()).await?;
+            } else {
+                self.mark_created(id, offsets.iter().map(|it| it.offsets.end).collect()).await?;
+            }
             self.report.topics += 1;
             ends.extend(offsets.iter().map(|it| it.partition).zip(old_ends));
             self.report.partitions.extend(offsets);

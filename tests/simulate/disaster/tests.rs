@@ -1,10 +1,12 @@
 //! Fixed schedules for faults that were found in a review, checked by the same model.
 
-use client::{GroupOffset, Producer, ProducerConfig, Record};
+use client::{Producer, ProducerConfig, Record};
 use inspect::tiering::TieredPartition;
 
 use super::*;
 use crate::tiering::partitions;
+
+mod repeated;
 
 const TIERING: &[(&str, &str)] = &[("remote.storage.enable", "true"), ("retention.bytes", "-1")];
 const SHORT_LOCAL_RETENTION: &[(&str, &str)] = &[("local.retention.ms", "500")];
@@ -149,77 +151,6 @@ fn repeated_recoveries_from_a_backup_without_tiering_keep_uploads_and_deletions(
             assert!(it.take(Step::DeleteRecords).await && it.take(step).await);
             assert_eq!(it.settle().await.remote_end_offset.unwrap_or(30 * round), 30 * round);
         }
-    });
-}
-
-#[test]
-fn repeated_restores_keep_the_changes_to_topics_after_the_last_backup() {
-    run(async |it| {
-        let (objects, store) = (it.objects.clone(), ObjectStore::simulated(&it.objects));
-        let below = |directory: &str| {
-            let mut found = objects.with_objects(|all| all.clone());
-            found.retain(|key, _| key.starts_with(directory));
-            found
-        };
-        let old_backups = below("clusters/");
-        let admin = it.site.admin().await;
-        let from_cluster = admin.describe_cluster().await.unwrap().cluster_id;
-        it.set(&[TIERING, SHORT_LOCAL_RETENTION].concat()).await;
-        it.write(30).await;
-        it.settle().await;
-        let late = new_topic("late").config("remote.storage.enable", "true");
-        admin.create_topic(&late).await.unwrap();
-        let producer = Producer::new(&it.site.connect().await, ProducerConfig::default()).unwrap();
-        producer.send(Record::to("late").value(b"value")).await.unwrap().await.unwrap();
-        it.take(Step::Wait).await;
-        it.site.kill_all();
-        objects.with_objects(|all| all.extend(old_backups));
-        let old_checkpoints = below("checkpoints/");
-
-        let options = RestoreOptions { from_cluster, ..RestoreOptions::default() };
-        for is_new_cluster in [true, false, true] {
-            if is_new_cluster {
-                it.start_empty_cluster().await;
-            }
-            let cluster = it.site.connect().await;
-            let report = restore(&cluster, &store, &options, &|_| {}).await.unwrap();
-            let found = report.partitions.iter().filter(|it| it.topic != COMPACTED);
-            let found = Vec::from_iter(found.map(|it| (&*it.topic, it.offsets.clone())));
-            assert_eq!(found, [("late", 0..1), (TIERED, 0..30)], "{report:?}");
-            assert_eq!(report.left_out, [""; 0]);
-            it.world.sleep(QUIET).await;
-            assert!(below("checkpoints/").keys().all(|key| !old_checkpoints.contains_key(key)));
-        }
-    });
-}
-
-#[test]
-fn records_from_between_two_restores_of_one_cluster_are_neither_deleted_nor_skipped() {
-    run(async |it| {
-        let (admin, store) = (it.site.admin().await, ObjectStore::simulated(&it.objects));
-        let from_cluster = admin.describe_cluster().await.unwrap().cluster_id;
-        it.set(&[TIERING, &[("retention.ms", "600000")]].concat()).await;
-        it.write(10).await;
-        it.settle().await;
-        // Only 10 records are uploaded, so a commit at 15 stands for records lost with the cluster.
-        let committed = [GroupOffset { topic: TIERED.into(), partition: 0, offset: 15 }];
-        admin.set_group_offsets("group", &committed).await.unwrap();
-        it.take(Step::Wait).await;
-
-        assert!(it.take(Step::Restore).await);
-        it.set(&[("retention.ms", "-1")]).await;
-        it.write(10).await;
-        it.take(Step::Wait).await;
-        it.start_empty_cluster().await;
-        it.world.sleep(Duration::from_secs(600)).await;
-        let options = RestoreOptions { from_cluster, ..RestoreOptions::default() };
-        restore(&it.site.connect().await, &store, &options, &|_| {}).await.unwrap();
-        it.world.sleep(QUIET).await;
-
-        let partition = partitions(&it.site.connect().await).await.pop().unwrap();
-        assert_eq!((partition.start_offset, partition.remote_end_offset), (0, Some(20)));
-        let offsets = it.site.admin().await.group_offsets("group").await.unwrap();
-        assert_eq!(Vec::from_iter(offsets.iter().map(|it| it.offset)), [10]);
     });
 }
 

@@ -35,6 +35,10 @@ pub(crate) struct RestoreArgs {
     /// Number of replicas of each partition [default: as in the lost cluster].
     #[arg(long, short, value_name = "COUNT", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
+    /// Restore a cluster although it was already restored into another one. Brings back the topics,
+    /// offsets, settings, ACLs and users that the other one has deleted.
+    #[arg(long)]
+    allow_outdated: bool,
     /// Only print what would be restored.
     #[arg(long)]
     dry_run: bool,
@@ -53,6 +57,7 @@ pub(super) async fn run(
         topics: args.topics.clone(),
         replication_factor: args.replication_factor,
         key: args.key_file.as_deref().map(read_backup_key).transpose()?,
+        allow_outdated: args.allow_outdated,
         dry_run: args.dry_run,
     };
     let (examining, recovering) = (OnceCell::new(), OnceCell::new());
@@ -81,7 +86,9 @@ pub(super) async fn run(
         RestoreError::Store(error) => {
             CliError::Unfinished(format!("object storage {}: {error}", store.url()))
         }
-        RestoreError::StillRunning(_) => CliError::Unfinished(error.to_string()),
+        RestoreError::StillRunning(_) | RestoreError::Concurrent(_) => {
+            CliError::Unfinished(error.to_string())
+        }
     })?;
     report.notes.iter().for_each(|note| note!("corelog: {note}"));
     print_partitions(&report.partitions, args.common.json, out)?;

@@ -6,20 +6,39 @@ use futures_util::{StreamExt, stream};
 use metadata::remote::backup::{Backup, OffsetBackup};
 use protocol::TopicPartition;
 
-use super::Restore;
-use crate::{Admin, ClientError, GroupOffset};
+use super::{Restore, RestoreError, markers};
+use crate::{Admin, ClientError, ErrorCode, GroupOffset};
 
 /// How many groups are restored at a time.
 const CONCURRENT_GROUPS: usize = 16;
+/// How many groups are restored before a marker records them.
+const GROUPS_PER_MARKER: usize = 64;
 /// The offsets of one request, with 4 KiB of metadata each, must fit into one batch.
 const OFFSETS_PER_REQUEST: usize = 200;
 
 /// For each restored partition, an offset below which all records are the lost cluster's.
 pub(super) type Ends = BTreeMap<TopicPartition, i64>;
 
+/// Groups, each with the [nonces](markers::TopicMarker::nonce) of the topics in which its offsets
+/// have been restored.
+type OffsetsMarker = BTreeMap<String, BTreeSet<u64>>;
+
 impl Restore<'_> {
-    /// Commits the offsets that the groups do not have yet.
-    pub(super) async fn restore_groups(&mut self, backups: &[Backup], ends: &Ends) {
+    /// Commits the offsets that the groups do not have yet, except those that an earlier restore
+    /// has committed: they have been deleted or have expired since.
+    pub(super) async fn restore_groups(
+        &mut self,
+        backups: &[Backup],
+        ends: &Ends,
+    ) -> Result<(), RestoreError> {
+        let directory = markers::key(&self.own_id, &format!("offsets/{}", self.report.cluster_id));
+        let mut done = OffsetsMarker::new();
+        for ((), marker) in self.read_markers::<_, OffsetsMarker>(&directory, |_| Some(())).await? {
+            for (group, nonces) in marker {
+                done.entry(group).or_default().extend(nonces);
+            }
+        }
+        let nonce = |partition: &TopicPartition| self.markers[&partition.topic].nonce;
         let restored: BTreeMap<_, _> =
             self.report.partitions.iter().map(|it| (it.partition, it)).collect();
         let mut groups: BTreeMap<&str, BTreeMap<TopicPartition, &OffsetBackup>> = BTreeMap::new();
@@ -32,6 +51,13 @@ impl Restore<'_> {
                 }
             }
         }
+        self.report.groups = groups.len();
+        groups.retain(|group, offsets| {
+            if let Some(done) = done.get(*group) {
+                offsets.retain(|partition, _| !done.contains(&nonce(partition)));
+            }
+            !offsets.is_empty() && !self.options.dry_run
+        });
         let commit = |it: &&OffsetBackup| {
             let partition = restored[&it.partition];
             // New records get the missing offsets, and the group must not skip them.
@@ -40,21 +66,48 @@ impl Restore<'_> {
             let (topic, partition) = (partition.topic.clone(), it.partition.index.get());
             (GroupOffset { topic, partition, offset }, metadata)
         };
-        let (admin, mut failures) = (&self.admin, Vec::new());
-        let commits = groups.iter().filter(|_| !self.options.dry_run).map(async |(group, offsets)| {
-            let outcome = commit_new(admin, group, offsets.values().map(commit).collect()).await;
-            outcome.err().map(|error| {
-                format!("the offsets of group {group}: {error}; stop its consumers and repeat the command")
-            })
-        });
-        let mut commits = stream::iter(commits).buffered(CONCURRENT_GROUPS);
-        while let Some(failure) = commits.next().await {
-            failures.extend(failure);
+        let (groups, mut failures) = (Vec::from_iter(groups), Vec::new());
+        let mut unavailable = None;
+        for chunk in groups.chunks(GROUPS_PER_MARKER) {
+            let commits = chunk.iter().map(async |(group, offsets)| match &unavailable {
+                Some(error) => Err(ClientError::clone(error)),
+                None => {
+                    commit_new(&self.admin, group, offsets.values().map(commit).collect()).await
+                }
+            });
+            let outcomes: Vec<_> =
+                stream::iter(commits).buffered(CONCURRENT_GROUPS).collect().await;
+            // Without any coordinator, each further group would only wait for its timeout.
+            if outcomes.iter().all(|it| is_rejected(it, ErrorCode::CoordinatorNotAvailable)) {
+                unavailable = outcomes[0].clone().err();
+            }
+            let mut marker = OffsetsMarker::new();
+            for ((group, offsets), outcome) in chunk.iter().zip(outcomes) {
+                let advice = match is_rejected(&outcome, ErrorCode::UnknownMemberId) {
+                    true => "; stop its consumers and repeat the command",
+                    false => "",
+                };
+                match outcome {
+                    Ok(()) => {
+                        drop(marker.insert((*group).into(), offsets.keys().map(nonce).collect()));
+                    }
+                    Err(error) => {
+                        failures.push(format!("the offsets of group {group}: {error}{advice}"));
+                    }
+                }
+            }
+            if !marker.is_empty() {
+                self.add_marker(&directory, &marker).await?;
+            }
         }
-        drop(commits);
-        self.report.groups = groups.len() - failures.len();
+        self.report.groups -= failures.len();
         self.report.left_out.extend(failures);
+        Ok(())
     }
+}
+
+fn is_rejected(outcome: &Result<(), ClientError>, expected: ErrorCode) -> bool {
+    matches!(outcome, Err(ClientError::Rejected { code, .. }) if *code == expected)
 }
 
 async fn commit_new(

@@ -1,24 +1,30 @@
 //! Restores the configs, quotas, ACLs and users of a lost cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use inspect::cluster::ClusterQuery;
 use metadata::acl::Acl;
 use metadata::control::{
     AlterConfigs, AlterQuotas, AlterScram, Command, ConfigOperation, ConfigTarget, Mode,
     OperationKind,
 };
 use metadata::record::{Record, Resource};
+use metadata::recovery::generation;
 use metadata::remote::backup::decode_records;
 use metadata::scram::{ScramCredential, SecretBytes};
 
 use super::source::Source;
-use super::{Restore, RestoreError};
+use super::{Restore, RestoreError, markers};
+use crate::ConfigSource;
 use crate::tiering::{ObjectReader, ReadError};
 
 /// How many ACLs, quotas or users are sent in one request.
 const ITEMS_PER_REQUEST: usize = 500;
 /// Kafka's number for the resource type of metrics subscriptions.
 const CLIENT_METRICS: i8 = 16;
+const STEP_MARKER_BYTES_MAX: u64 = 64;
+const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The settings of a backup, in the form in which they are sent.
 #[derive(Default)]
@@ -132,29 +138,72 @@ impl Restore<'_> {
     }
 
     fn marker(&self, step: &str) -> String {
-        format!("restored/{}/{}-{step}", self.own_id, self.report.cluster_id)
+        markers::key(&self.own_id, &format!("{}-{step}", self.report.cluster_id))
+    }
+
+    /// The new cluster's recovery generation, or `None` if no broker reports it.
+    async fn generation(&self) -> Result<Option<u32>, RestoreError> {
+        let reports = self.admin.inspect_all(&ClusterQuery {}, QUERY_TIMEOUT).await?;
+        Ok(reports.into_iter().filter_map(|it| Some(generation(it.1.ok()?.metadata_offset))).max())
     }
 
     /// Whether an earlier run has finished a step. Repeating it would undo what the operator has
     /// changed since, and give back access that was revoked.
     async fn is_done(&mut self, step: &str) -> Result<bool, RestoreError> {
-        match self.store.read(&self.marker(step), 1, |_| Ok(())).await {
-            Ok(()) => self.report.notes.push(format!("the {step} are already restored")),
+        // The markers of an older release have no generation.
+        let decode = |bytes: &[u8]| Ok(markers::decode::<Option<u32>>(bytes).ok().flatten());
+        let then = match self.store.read(&self.marker(step), STEP_MARKER_BYTES_MAX, decode).await {
             Err(ReadError::Missing(_)) => return Ok(false),
-            Err(error) => return Err(error.into()),
+            read => read?,
+        };
+        match then.zip(self.generation().await?) {
+            Some((then, now)) if then != now => self.report.left_out.push(format!(
+                "the {step} were restored before a quorum recovery, which may have undone that; if \
+                 it has, delete {} from the store and repeat the command",
+                markers::key(&self.own_id, "")
+            )),
+            _ => self.report.notes.push(format!("the {step} are already restored")),
         }
         Ok(true)
     }
 
     async fn finish(&self, step: &str, is_complete: bool) -> Result<(), RestoreError> {
-        if is_complete && !self.options.dry_run {
-            self.put_marker(&self.marker(step)).await?;
+        if is_complete {
+            self.write_marker(&self.marker(step), &self.generation().await?).await?;
         }
         Ok(())
     }
 
+    /// The names of the dynamic settings that the new cluster has for its brokers or for one of them.
+    async fn dynamic_settings(
+        &self,
+        resource: &Resource,
+    ) -> Result<BTreeSet<String>, RestoreError> {
+        let (entries, source) = match resource {
+            Resource::BrokerDefault => {
+                (self.admin.describe_cluster_configs(None).await?, ConfigSource::Cluster)
+            }
+            // The new cluster need not have that broker.
+            Resource::Broker(id) => {
+                let entries = self.admin.describe_cluster_configs(Some(id.get())).await;
+                (entries.unwrap_or_default(), ConfigSource::Broker)
+            }
+            _ => return Ok(BTreeSet::new()),
+        };
+        let names = entries.into_iter().filter(|it| it.source == source).map(|it| it.name);
+        // Every cluster has this one from its start (KIP-966), so it is no choice of the operator.
+        Ok(names.filter(|name| name != "min.insync.replicas").collect())
+    }
+
+    /// Restores each config and quota at most once. A shorter retention that replaced the operator's
+    /// would delete records.
     async fn restore_configs(&mut self, settings: &Settings) -> Result<(), RestoreError> {
         let mode = if self.options.dry_run { Mode::Validate } else { Mode::Apply };
+        let directory = markers::key(&self.own_id, "settings");
+        let done: Vec<((), Vec<(String, String)>)> =
+            self.read_markers(&directory, |_| Some(())).await?;
+        let (done, mut added) =
+            (BTreeSet::from_iter(done.into_iter().flat_map(|it| it.1)), Vec::new());
         for (resource, operations) in &settings.configs {
             let (target, what) = match resource {
                 Resource::BrokerDefault => {
@@ -172,17 +221,35 @@ impl Restore<'_> {
                 ),
                 Resource::Topic(_) => continue,
             };
+            let (mut operations, present) =
+                (operations.clone(), self.dynamic_settings(resource).await?);
+            operations.retain(|it| !done.contains(&(what.clone(), it.key.clone())));
+            for ConfigOperation { key, .. } in
+                operations.extract_if(.., |it| present.contains(&it.key))
+            {
+                self.report.notes.push(format!("{what} already sets {key}, and keeps its value"));
+                added.push((what.clone(), key));
+            }
+            if operations.is_empty() {
+                continue;
+            }
             let change = AlterConfigs { target, operations: operations.clone(), replace: false };
             let outcome =
                 self.admin.send_restore_command(&Command::AlterConfigs(vec![change], mode)).await;
             if self.succeeded(&format!("the settings of {what}"), outcome)? {
                 self.report.settings += operations.len();
+                added.extend(operations.into_iter().map(|it| (what.clone(), it.key)));
             }
         }
         // One request may name an entity only once.
         let mut quotas: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        let name = |quota: &AlterQuotas, key: &String| {
+            (format!("quota {}", serde_json::json!(quota.entity)), key.clone())
+        };
         for quota in &settings.quotas {
-            quotas.entry(&quota.entity).or_default().extend(quota.changes.iter().cloned());
+            for change in quota.changes.iter().filter(|it| !done.contains(&name(quota, &it.0))) {
+                quotas.entry(&quota.entity).or_default().push(change.clone());
+            }
         }
         let quotas = quotas
             .into_iter()
@@ -192,7 +259,13 @@ impl Restore<'_> {
                 self.admin.send_restore_command(&Command::AlterQuotas(quotas.to_vec(), mode)).await;
             if self.succeeded("some quotas", outcome)? {
                 self.report.quotas += quotas.iter().map(|it| it.changes.len()).sum::<usize>();
+                for quota in quotas {
+                    added.extend(quota.changes.iter().map(|it| name(quota, &it.0)));
+                }
             }
+        }
+        if !added.is_empty() {
+            self.add_marker(&directory, &added).await?;
         }
         Ok(())
     }

@@ -5,12 +5,17 @@ use std::time::Duration;
 
 use inspect::tiering::TieringQuery;
 use metadata::remote::backup::{BACKUP_BYTES_MAX, Backup, CLUSTERS_DIRECTORY, replaced_directory};
-use metadata::remote::ownership::CLAIM_INTERVAL_MS_MAX;
+use metadata::remote::ownership::{CLAIM_INTERVAL_MS_MAX, StoreClaim};
 use protocol::TopicId;
 
 use super::topics::FoundTopic;
-use super::{Restore, RestoreError, RestoreEvent};
+use super::{Restore, RestoreError, RestoreEvent, markers};
 use crate::tiering::{ObjectReader, ReadError, StoreReader};
+
+/// The directory in which restores list their topics, with a subdirectory for each new cluster.
+const ANNOUNCEMENTS: &str = "restoring";
+/// The nonce of the claim that a restore publishes in the name of a cluster that it replaces.
+const TAKEOVER_NONCE: u64 = u64::MAX;
 
 /// The backups of each cluster, by cluster id.
 type Backups = BTreeMap<String, Vec<Backup>>;
@@ -23,6 +28,8 @@ pub(super) struct Source {
     pub(super) backups: Vec<Backup>,
     /// The backups of all other clusters.
     pub(super) others: Backups,
+    /// The ids of the clusters that the lost one was restored into, which may include this one.
+    pub(super) successors: Vec<String>,
 }
 
 impl Restore<'_> {
@@ -43,6 +50,24 @@ impl Restore<'_> {
                  old cluster-id"
             )));
         }
+        let successors = self.successors(&id).await?;
+        let taken_ms = |id: &String| match others.get(id) {
+            Some(backups) => backups.iter().map(|it| it.taken_ms).max(),
+            None => corrupt.iter().any(|it| it.0 == *id).then_some(0),
+        };
+        let newer = successors.iter().filter(|it| **it != self.own_id);
+        let newer = newer.filter_map(|it| Some((taken_ms(it)?, it)));
+        if let Some((_, newer)) = newer.max()
+            && self.options.topics.is_empty()
+            && !self.options.allow_outdated
+        {
+            return Err(RestoreError::Options(format!(
+                "cluster {id} was already restored into cluster {newer}, so its backup is outdated; \
+                 restore --from-cluster {newer} instead. If that cluster lacks something, add it \
+                 with --topic, or pass --allow-outdated, which also brings back the topics, \
+                 offsets, settings, ACLs and users that it has deleted"
+            )));
+        }
         let mut backups = others.remove(&id).unwrap_or_default();
         let newest = backups.iter().max_by_key(|it| it.metadata_version).cloned();
         let newest = newest.ok_or_else(|| RestoreError::Options(format!("{id} has no backup")))?;
@@ -54,7 +79,36 @@ impl Restore<'_> {
         self.report.left_out = corrupt.chain(absent).collect();
         self.report.last_active_ms = self.last_activity(&id, &backups).await?.0;
         (self.report.cluster_id, self.report.backup_ms) = (id, newest.taken_ms);
-        Ok(Source { newest, backups, others })
+        self.check_backed_up_since_restore(newest.interval_ms).await?;
+        Ok(Source { newest, backups, others, successors })
+    }
+
+    /// Records when this cluster was last restored into, for a later restore of this cluster.
+    pub(super) async fn mark_time(&self) -> Result<(), ReadError> {
+        if self.report.cluster_id == self.own_id {
+            return Ok(());
+        }
+        let marker = (&self.report.cluster_id, self.store.world.wall_ms());
+        self.write_marker(&markers::key(&self.own_id, "last/time"), &marker).await
+    }
+
+    /// Reports if the lost cluster stopped too soon after its own restore to back up the result.
+    /// Its brokers write their backups every `interval_ms`.
+    async fn check_backed_up_since_restore(&mut self, interval_ms: i64) -> Result<(), ReadError> {
+        let id = &self.report.cluster_id;
+        let found: Vec<((), (String, i64))> =
+            self.read_markers(&markers::key(id, "last"), |_| Some(())).await?;
+        for ((), (original, restored_ms)) in found {
+            let ran_ms = self.report.last_active_ms.saturating_sub(restored_ms);
+            if *id != self.own_id && ran_ms < interval_ms.saturating_mul(2) {
+                self.report.left_out.push(format!(
+                    "cluster {id} stopped right after it was restored, so its backup may lack topics, \
+                     offsets, settings, ACLs and users; add them with --from-cluster {original} \
+                     --allow-outdated"
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the intact backups, and the cluster id and the error of each other one.
@@ -67,7 +121,16 @@ impl Restore<'_> {
             let path = key.split_once('/').and_then(|(_, rest)| rest.rsplit_once('/'));
             let Some((cluster, _)) = path else { continue };
             match self.store.read(&key, BACKUP_BYTES_MAX, Backup::decode).await {
-                Ok(backup) => all.entry(cluster.to_owned()).or_default().push(backup),
+                Ok(mut backup) => {
+                    // Of the other clusters, which may be many, only the topic ids are needed.
+                    if self.options.from_cluster.as_ref().is_some_and(|it| it != cluster) {
+                        (backup.groups, backup.high_watermarks) = Default::default();
+                        for topic in &mut backup.topics {
+                            (topic.configs, topic.partitions) = Default::default();
+                        }
+                    }
+                    all.entry(cluster.to_owned()).or_default().push(backup);
+                }
                 Err(error @ ReadError::Request(_)) => return Err(error.into()),
                 Err(error) => corrupt.push((cluster.to_owned(), error)),
             }
@@ -122,11 +185,16 @@ impl Restore<'_> {
         let ids: BTreeSet<TopicId> = topics.iter().map(|it| it.backup.id).collect();
         let shares =
             |all: &[Backup]| all.iter().flat_map(|it| &it.topics).any(|it| ids.contains(&it.id));
-        let others = source.others.iter().filter(|(_, backups)| shares(backups));
+        // A cluster that is being restored has no backup of the topics yet.
+        let mut others = self.announced(topics).await?;
+        others.extend(source.others.iter().filter(|it| shares(it.1)).map(|it| it.0.clone()));
         let source_id = self.report.cluster_id.clone();
+        others.remove(&source_id);
+        let others =
+            others.iter().map(|id| (id, source.others.get(id).map_or(&[][..], Vec::as_slice)));
         let (world, mut rivals, mut wait_ms) = (self.store.world, Vec::new(), 0);
         for (id, backups) in
-            others.chain([(&source_id, &source.backups)]).filter(|it| *it.0 != self.own_id)
+            others.chain([(&source_id, &source.backups[..])]).filter(|it| *it.0 != self.own_id)
         {
             let (active_ms, timeout_ms) = self.last_activity(id, backups).await?;
             let idle_ms = world.wall_ms().saturating_sub(active_ms).max(0);
@@ -157,30 +225,68 @@ impl Restore<'_> {
         Ok((rivals.into_iter().map(|it| it.0.clone()).collect(), wait_ms > 0))
     }
 
+    /// Returns the ids of the other clusters into which a restore of one of `topics` has begun.
+    async fn announced(&self, topics: &[FoundTopic]) -> Result<BTreeSet<String>, ReadError> {
+        let ids = BTreeSet::from_iter(topics.iter().map(|it| it.backup.id.to_string()));
+        let other =
+            |name: &str| Some(name.rsplit_once('/')?.0.to_owned()).filter(|it| *it != self.own_id);
+        let all: Vec<(String, BTreeSet<String>)> = self.read_markers(ANNOUNCEMENTS, other).await?;
+        Ok(all.into_iter().filter(|it| !it.1.is_disjoint(&ids)).map(|it| it.0).collect())
+    }
+
+    /// Makes sure that no cluster but the stopped `rivals` is getting one of `topics`. Each restore
+    /// writes before it reads, so at least one of two concurrent restores notices the other.
+    pub(super) async fn announce(
+        &self,
+        topics: &[FoundTopic],
+        rivals: &[String],
+    ) -> Result<(), RestoreError> {
+        let new = topics.iter().map(|it| it.backup.id).filter(|id| !self.existing.contains_key(id));
+        let new = Vec::from_iter(new.map(|id| id.to_string()));
+        if new.is_empty() {
+            return Ok(());
+        }
+        let key = self.add_marker(&format!("{ANNOUNCEMENTS}/{}", self.own_id), &new).await?;
+        let Some(other) = self.announced(topics).await?.into_iter().find(|it| !rivals.contains(it))
+        else {
+            return Ok(());
+        };
+        // Otherwise this cluster would block the other restore for as long as it runs.
+        self.write_marker(&key, &new[..0].to_vec()).await?;
+        Err(RestoreError::Concurrent(other))
+    }
+
     /// Stops the `rivals` from changing the store, because two clusters with the same topic would
     /// delete each other's objects.
     pub(super) async fn take_over(&self, rivals: &[String]) -> Result<(), RestoreError> {
+        let StoreReader { world, store } = self.store;
         for id in rivals {
-            self.put_marker(&format!("{}/by-{}", replaced_directory(id), self.own_id)).await?;
+            // This cluster will replace manifests and checkpoints that the rival's metadata lists. A
+            // newer claim makes the rival need a quorum recovery, in which it reads the store again,
+            // even if the operator deletes the object under `replaced/`.
+            let newest = self.store.claims(id).await?.pop().filter(|it| it.nonce != TAKEOVER_NONCE);
+            let claim = newest.map(|it| {
+                // The rival may have committed one more claim than it has published.
+                let sequence = it.sequence.saturating_add(2);
+                StoreClaim { sequence, nonce: TAKEOVER_NONCE, ..it }.key(id)
+            });
+            let replaced = format!("{}/by-{}", replaced_directory(id), self.own_id);
+            for key in std::iter::once(replaced).chain(claim) {
+                let put = async || store.put(world, &key, vec![self.own_id.clone().into()]).await;
+                self.store.retry(put).await?;
+            }
         }
         Ok(())
     }
 
-    /// Returns the ids of the clusters that the lost cluster was restored into, except this one.
-    pub(super) async fn successors(&self) -> Result<Vec<String>, RestoreError> {
-        let (directory, mut ids) = (replaced_directory(&self.report.cluster_id), Vec::new());
+    /// Returns the ids of the clusters that the cluster `id` was restored into.
+    async fn successors(&self, id: &str) -> Result<Vec<String>, RestoreError> {
+        let (directory, mut ids) = (replaced_directory(id), Vec::new());
         let prefix = format!("{directory}/by-");
         let note =
             |it: runtime::ObjectInfo| ids.extend(it.key.strip_prefix(&prefix).map(From::from));
         self.store.for_each(&directory, note).await?;
-        ids.retain(|id: &String| *id != self.own_id);
         Ok(ids)
-    }
-
-    pub(super) async fn put_marker(&self, key: &str) -> Result<(), RestoreError> {
-        let StoreReader { world, store } = self.store;
-        let put = async || store.put(world, key, vec![self.own_id.clone().into()]).await;
-        Ok(self.store.retry(put).await?)
     }
 }
 

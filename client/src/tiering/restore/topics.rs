@@ -13,6 +13,7 @@ use metadata::remote::objects::{Namespace, ObjectKey};
 use metadata::remote::{RemoteLog, RemoteSegment, RestoredPartition, RestoredTopic};
 use protocol::{LeaderEpoch, TopicId, TopicPartition};
 
+use super::markers::TopicMarker;
 use super::source::Source;
 use super::{Restore, RestoreError, RestoreEvent, RestoredOffsets, partitions_of};
 use crate::tiering::{ObjectReader, ReadError, complete_segments, reconcile};
@@ -31,8 +32,10 @@ pub(super) struct FoundTopic {
     was_tiered: bool,
     /// Whether the topic was restored into another cluster before, which may have added records.
     has_successor: bool,
+    /// The markers of those clusters.
+    markers: Vec<TopicMarker>,
     /// The checkpoint that the topic's settings were read from. `None` if they are from the backup,
-    /// or if an earlier restore has already copied the checkpoint.
+    /// or from a copy of the checkpoint.
     pub(super) checkpoint_to_copy: Option<CheckpointKey>,
 }
 
@@ -57,7 +60,14 @@ struct Examined {
 
 impl FoundTopic {
     fn new(backup: TopicBackup, version: i64) -> Self {
-        Self { backup, version, was_tiered: false, has_successor: false, checkpoint_to_copy: None }
+        Self {
+            backup,
+            version,
+            was_tiered: false,
+            has_successor: false,
+            markers: Vec::new(),
+            checkpoint_to_copy: None,
+        }
     }
 
     /// The topic with empty partitions, for a check that needs no objects.
@@ -116,9 +126,10 @@ impl Restore<'_> {
             if key.metadata_version <= version && topics.contains_key(id) {
                 continue;
             }
-            let read = match copied.contains(key) {
-                true => self.read_copy(key).await,
-                false => self.store.checkpoint(key).await,
+            let copy = if copied.contains(key) { Some(self.read_copy(key).await) } else { None };
+            let (read, is_copy) = match copy {
+                Some(read) if read.is_ok() || !keys.contains(key) => (read, true),
+                _ => (self.store.checkpoint(key).await, false),
             };
             let checkpoint = match read {
                 Ok(checkpoint) if checkpoint.cluster_id == self.report.cluster_id => checkpoint,
@@ -142,13 +153,13 @@ impl Restore<'_> {
             if key.metadata_version > version || may_be_lost && self.options.topics.contains(&name)
             {
                 let mut updated = FoundTopic::update(topics.remove(id), checkpoint);
-                updated.checkpoint_to_copy = (!copied.contains(key)).then_some(*key);
+                updated.checkpoint_to_copy = (!is_copy).then_some(*key);
                 if may_be_lost && self.report.cluster_id == self.own_id {
                     // The cluster's present topic of that name is not what the operator asks for.
                     topics.retain(|_, it| it.backup.name != name || it.version < version);
                 }
                 topics.insert(*id, updated);
-            } else if may_be_lost && self.admin.list_topics().await?.iter().all(|it| it.id != *id) {
+            } else if may_be_lost && !self.existing.contains_key(id) {
                 let hint = format!("to restore it, repeat the command with --topic {name}");
                 unknown.insert(
                     *id,
@@ -185,21 +196,31 @@ impl Restore<'_> {
             self.report.left_out.extend(unknown.into_values());
         }
         let mut topics = self.select(topics.into_values().collect())?;
-        self.apply_successors(&mut topics, &keys).await?;
+        self.drop_deleted(&mut topics).await?;
+        self.apply_successors(&mut topics, &source.successors, &keys).await?;
         Ok(topics)
     }
 
-    /// If a topic was restored into another cluster before, takes its settings from that cluster.
-    /// The records added there are restored too, and the original retention could delete them.
+    /// If a topic was restored before, takes its settings from the cluster that last had it. The
+    /// records added there are restored too, and the original retention could delete them.
     async fn apply_successors(
         &mut self,
         topics: &mut [FoundTopic],
+        successors: &[String],
         keys: &[CheckpointKey],
     ) -> Result<(), RestoreError> {
-        let successors = self.successors().await?;
+        for id in successors {
+            let mut markers = match *id == self.own_id {
+                true => self.markers.clone(),
+                false => self.topic_markers(id, topics).await?,
+            };
+            topics.iter_mut().for_each(|it| it.markers.extend(markers.remove(&it.backup.id)));
+        }
         let newest = Vec::from_iter(successors.iter().map(|id| newest_of_cluster(id, keys)));
         for topic in topics {
-            let keys = newest.iter().filter_map(|it| it.get(&topic.backup.id));
+            let exists = self.existing.contains_key(&topic.backup.id);
+            let keys = successors.iter().zip(&newest).filter(|it| !exists || *it.0 != self.own_id);
+            let keys = keys.filter_map(|it| it.1.get(&topic.backup.id));
             let Some(key) = keys.max_by_key(|it| it.leader_epoch) else { continue };
             let Checkpoint { cluster_id, topic: described, .. } =
                 match self.store.checkpoint(key).await {
@@ -210,7 +231,7 @@ impl Restore<'_> {
                 };
             self.report.notes.push(format!(
                 "topic {} gets the settings and records of cluster {cluster_id}, into which it was \
-                 restored before; --from-cluster {cluster_id} has that cluster's group offsets",
+                 restored before",
                 topic.backup.name
             ));
             (topic.backup.configs, topic.has_successor) = (described.configs, true);
@@ -240,7 +261,6 @@ impl Restore<'_> {
         &mut self,
         source: &Source,
         topics: Vec<FoundTopic>,
-        existing: &BTreeSet<TopicId>,
     ) -> Result<Vec<PlannedTopic>, RestoreError> {
         let mut written = BTreeMap::new();
         for &(partition, offset) in source.backups.iter().flat_map(|it| &it.high_watermarks) {
@@ -266,15 +286,16 @@ impl Restore<'_> {
         let examined =
             stream::iter(all.collect::<Vec<_>>()).map(examine).buffered(CONCURRENT_PARTITIONS);
         let mut examined = examined.try_collect::<Vec<_>>().await?.into_iter();
-        let plan = |FoundTopic { backup, has_successor, .. }: FoundTopic| {
+        let plan = |FoundTopic { backup, has_successor, markers, .. }: FoundTopic| {
             let TopicBackup { id, name, replication_factor, configs, partitions } = backup;
             let (mut restored, mut all, mut left_out) = (Vec::new(), Vec::new(), Vec::new());
             let own: Vec<_> = examined.by_ref().take(partitions.len()).collect();
             let own = own.into_iter().collect::<Result<Vec<_>, _>>();
             let own = own.map_err(|error| format!("topic {name}: {error}"))?;
-            let was_restored = existing.contains(&id) || has_successor;
+            let was_restored = self.existing.contains_key(&id) || has_successor;
             let end = |it: &Examined| if was_restored { it.old_end } else { it.offsets.end };
-            let old_ends = own.iter().map(end).collect();
+            let mut old_ends = Vec::from_iter(own.iter().map(end));
+            markers.iter().for_each(|it| it.lower(&mut old_ends));
             for (partition, it) in partitions_of(id).zip(own) {
                 let Examined { offsets, mut lost, .. } = it;
                 let place = format!("partition {} of topic {name}", partition.index);

@@ -1,0 +1,188 @@
+//! Records in the store what a restore has done (`docs/internals/format.md`, section 9.6).
+//!
+//! A repeated restore could otherwise not tell what is still to do from what the operator has
+//! deleted since, and would bring back deleted records, offsets and settings. A marker is written
+//! after its step, so that an interrupted restore never skips a step.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use metadata::DecodeError;
+use metadata::remote::backup::BACKUP_BYTES_MAX;
+use protocol::TopicId;
+use protocol::crc::crc32c;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::topics::FoundTopic;
+use super::{Restore, RestoreError};
+use crate::tiering::{ObjectReader, ReadError, StoreReader};
+
+/// How many markers are read at a time.
+const CONCURRENT_READS: usize = 32;
+
+/// Records that a restore has created a topic in a cluster.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct TopicMarker {
+    /// A random number that changes if the topic is deleted and restored again.
+    pub(super) nonce: u64,
+    /// For each partition, the first offset that the cluster may have written itself.
+    pub(super) ends: Vec<i64>,
+}
+
+fn checksum_line(json: &[u8]) -> String {
+    format!("\n{:08x}\n", crc32c(json))
+}
+
+fn encode(value: &impl Serialize) -> Vec<u8> {
+    let mut bytes = serde_json::to_vec(value).expect("a marker has only lists, text and numbers");
+    bytes.extend(checksum_line(&bytes).into_bytes());
+    bytes
+}
+
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    let (json, line) = bytes.split_last_chunk::<10>().ok_or(DecodeError::Truncated("checksum"))?;
+    if line != checksum_line(json).as_bytes() {
+        return Err(DecodeError::Invalid("checksum"));
+    }
+    serde_json::from_slice(json).map_err(|_malformed| DecodeError::Invalid("marker"))
+}
+
+/// The key of one of the markers or directories of the cluster `cluster_id`.
+pub(super) fn key(cluster_id: &str, name: &str) -> String {
+    format!("restored/{cluster_id}/{name}")
+}
+
+impl Restore<'_> {
+    /// Writes a marker, unless this is a dry run.
+    pub(super) async fn write_marker(
+        &self,
+        key: &str,
+        value: &impl Serialize,
+    ) -> Result<(), ReadError> {
+        if self.options.dry_run {
+            return Ok(());
+        }
+        let StoreReader { world, store } = self.store;
+        let put = async || store.put(world, key, vec![encode(value).into()]).await;
+        Ok(self.store.retry(put).await?)
+    }
+
+    /// Writes a marker with a random name into `directory`, and returns its key.
+    pub(super) async fn add_marker(
+        &self,
+        directory: &str,
+        value: &impl Serialize,
+    ) -> Result<String, ReadError> {
+        let key = format!("{directory}/{:016x}", self.store.world.random());
+        self.write_marker(&key, value).await?;
+        Ok(key)
+    }
+
+    /// Reads the markers in `directory` for whose relative key `select` returns a value.
+    pub(super) async fn read_markers<K, T: DeserializeOwned>(
+        &self,
+        directory: &str,
+        select: impl Fn(&str) -> Option<K>,
+    ) -> Result<Vec<(K, T)>, ReadError> {
+        let (prefix, mut keys) = (format!("{directory}/"), Vec::new());
+        let note = |it: runtime::ObjectInfo| {
+            // A directory store lists an interrupted write as an empty object.
+            let name = it.key.strip_prefix(&prefix).filter(|_| it.bytes > 0);
+            keys.extend(name.and_then(&select).map(|selected| (selected, it.key)));
+        };
+        self.store.for_each(directory, note).await?;
+        let read = async |(selected, key): (K, String)| {
+            Ok((selected, self.store.read(&key, BACKUP_BYTES_MAX, decode).await?))
+        };
+        stream::iter(keys).map(read).buffered(CONCURRENT_READS).try_collect().await
+    }
+
+    /// Reads the markers that the cluster `cluster_id` has for any of `topics`.
+    pub(super) async fn topic_markers(
+        &self,
+        cluster_id: &str,
+        topics: &[FoundTopic],
+    ) -> Result<BTreeMap<TopicId, TopicMarker>, ReadError> {
+        let ids = BTreeSet::from_iter(topics.iter().map(|it| it.backup.id));
+        let select = |name: &str| name.parse().ok().filter(|id| ids.contains(id));
+        Ok(self.read_markers(&key(cluster_id, "topics"), select).await?.into_iter().collect())
+    }
+
+    /// Removes from `topics` those that this cluster has deleted since an earlier restore, unless
+    /// the operator has named them. Gives the others the names that they have in this cluster.
+    pub(super) async fn drop_deleted(
+        &mut self,
+        topics: &mut Vec<FoundTopic>,
+    ) -> Result<(), RestoreError> {
+        self.markers = self.topic_markers(&self.own_id, topics).await?;
+        let is_deleted = |id| self.markers.contains_key(&id) && !self.existing.contains_key(&id);
+        let mut kept = BTreeSet::new();
+        if topics.iter().any(|it| is_deleted(it.backup.id)) {
+            kept.extend(self.admin.deleted_topics().await?.into_iter().map(|it| it.id));
+        }
+        topics.retain_mut(|FoundTopic { backup, .. }| {
+            if let Some(name) = self.existing.get(&backup.id) {
+                backup.name.clone_from(name);
+            }
+            let name = &backup.name;
+            let advice = match is_deleted(backup.id) {
+                true if kept.contains(&backup.id.to_string()) => {
+                    format!("'corelog topic restore {name}' undoes its deletion")
+                }
+                true if self.options.topics.is_empty() => {
+                    format!("to restore what the store still has of it, pass --topic {name}")
+                }
+                true | false => return true,
+            };
+            self.report.left_out.push(format!(
+                "topic {name} was restored before, and this cluster no longer has it; {advice}"
+            ));
+            false
+        });
+        Ok(())
+    }
+
+    /// Records that the cluster has `topic`, and writes new records from the offsets `ends` on.
+    pub(super) async fn mark_created(
+        &mut self,
+        topic: TopicId,
+        mut ends: Vec<i64>,
+    ) -> Result<(), ReadError> {
+        match self.markers.get(&topic) {
+            Some(_) if self.existing.contains_key(&topic) => return Ok(()),
+            Some(earlier) => earlier.lower(&mut ends),
+            None => {}
+        }
+        let marker = TopicMarker { nonce: self.store.world.random(), ends };
+        self.write_marker(&key(&self.own_id, &format!("topics/{topic}")), &marker).await?;
+        self.markers.insert(topic, marker);
+        Ok(())
+    }
+}
+
+impl TopicMarker {
+    /// Lowers the partitions' `ends` to where the records of this marker's cluster may begin.
+    pub(super) fn lower(&self, ends: &mut [i64]) {
+        for (index, end) in ends.iter_mut().enumerate() {
+            *end = self.ends.get(index).map_or(0, |own| (*own).max(0).min(*end));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_marker_with_any_changed_or_missing_byte_is_rejected() {
+        let bytes = encode(&["name"]);
+        assert_eq!(decode(&bytes), Ok(["name".to_owned()]));
+        for position in 0..bytes.len() {
+            let mut changed = bytes.clone();
+            changed[position] ^= 1;
+            assert!(decode::<Vec<String>>(&changed).is_err());
+            assert!(decode::<Vec<String>>(&bytes[..position]).is_err());
+        }
+    }
+}

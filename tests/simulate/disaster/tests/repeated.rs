@@ -1,0 +1,288 @@
+//! Fixed schedules that restore one cluster more than once.
+
+use client::GroupOffset;
+use client::tiering::restore::{RestoreError, RestoreReport};
+
+use super::*;
+
+impl Schedule {
+    /// Uploads 10 records and commits offset `committed`. Returns the options for a restore.
+    async fn prepare(&mut self, committed: i64) -> RestoreOptions {
+        let admin = self.site.admin().await;
+        self.set(TIERING).await;
+        self.write(10).await;
+        let committed = [GroupOffset { topic: TIERED.into(), partition: 0, offset: committed }];
+        admin.set_group_offsets("group", &committed).await.unwrap();
+        self.settle().await;
+        let from_cluster = admin.describe_cluster().await.unwrap().cluster_id;
+        RestoreOptions { from_cluster, ..RestoreOptions::default() }
+    }
+
+    async fn restore_into(
+        &self,
+        site: &Site,
+        options: &RestoreOptions,
+    ) -> Result<RestoreReport, RestoreError> {
+        restore(&site.connect().await, &ObjectStore::simulated(&self.objects), options, &|_| {})
+            .await
+    }
+
+    async fn repeat(&self, options: &RestoreOptions) -> RestoreReport {
+        self.restore_into(&self.site, options).await.unwrap()
+    }
+
+    async fn committed(&self) -> Vec<i64> {
+        let offsets = self.site.admin().await.group_offsets("group").await.unwrap();
+        offsets.iter().map(|it| it.offset).collect()
+    }
+
+    async fn set_defaults(&self, changes: &[ConfigChange]) {
+        self.site.admin().await.alter_cluster_configs(None, changes).await.unwrap();
+        self.world.sleep(Duration::from_secs(3)).await;
+    }
+}
+
+#[test]
+fn repeated_restores_keep_the_changes_to_topics_after_the_last_backup() {
+    run(async |it| {
+        let (objects, store) = (it.objects.clone(), ObjectStore::simulated(&it.objects));
+        let below = |directory: &str| {
+            let mut found = objects.with_objects(|all| all.clone());
+            found.retain(|key, _| key.starts_with(directory));
+            found
+        };
+        let old_backups = below("clusters/");
+        let admin = it.site.admin().await;
+        let from_cluster = admin.describe_cluster().await.unwrap().cluster_id;
+        it.set(&[TIERING, SHORT_LOCAL_RETENTION].concat()).await;
+        it.write(30).await;
+        it.settle().await;
+        let late = new_topic("late").config("remote.storage.enable", "true");
+        admin.create_topic(&late).await.unwrap();
+        let producer = Producer::new(&it.site.connect().await, ProducerConfig::default()).unwrap();
+        producer.send(Record::to("late").value(b"value")).await.unwrap().await.unwrap();
+        it.take(Step::Wait).await;
+        it.site.kill_all();
+        objects.with_objects(|all| all.extend(old_backups));
+        let old_checkpoints = below("checkpoints/");
+
+        let options =
+            RestoreOptions { from_cluster, allow_outdated: true, ..RestoreOptions::default() };
+        for is_new_cluster in [true, false, true] {
+            if is_new_cluster {
+                it.start_empty_cluster().await;
+            }
+            let cluster = it.site.connect().await;
+            let report = restore(&cluster, &store, &options, &|_| {}).await.unwrap();
+            let found = report.partitions.iter().filter(|it| it.topic != COMPACTED);
+            let found = Vec::from_iter(found.map(|it| (&*it.topic, it.offsets.clone())));
+            assert_eq!(found, [("late", 0..1), (TIERED, 0..30)], "{report:?}");
+            assert_eq!(report.left_out, [""; 0]);
+            it.world.sleep(QUIET).await;
+            assert!(below("checkpoints/").keys().all(|key| !old_checkpoints.contains_key(key)));
+        }
+    });
+}
+
+#[test]
+fn records_from_between_two_restores_of_one_cluster_are_neither_deleted_nor_skipped() {
+    run(async |it| {
+        let (admin, store) = (it.site.admin().await, ObjectStore::simulated(&it.objects));
+        let from_cluster = admin.describe_cluster().await.unwrap().cluster_id;
+        it.set(&[TIERING, &[("retention.ms", "600000")]].concat()).await;
+        it.write(10).await;
+        it.settle().await;
+        // Only 10 records are uploaded, so a commit at 15 stands for records lost with the cluster.
+        let committed = [GroupOffset { topic: TIERED.into(), partition: 0, offset: 15 }];
+        admin.set_group_offsets("group", &committed).await.unwrap();
+        it.take(Step::Wait).await;
+
+        assert!(it.take(Step::Restore).await);
+        it.set(&[("retention.ms", "-1")]).await;
+        it.write(10).await;
+        it.take(Step::Wait).await;
+        it.start_empty_cluster().await;
+        it.world.sleep(Duration::from_secs(600)).await;
+        let options =
+            RestoreOptions { from_cluster, allow_outdated: true, ..RestoreOptions::default() };
+        restore(&it.site.connect().await, &store, &options, &|_| {}).await.unwrap();
+        it.world.sleep(QUIET).await;
+
+        let partition = partitions(&it.site.connect().await).await.pop().unwrap();
+        assert_eq!((partition.start_offset, partition.remote_end_offset), (0, Some(20)));
+        let offsets = it.site.admin().await.group_offsets("group").await.unwrap();
+        assert_eq!(Vec::from_iter(offsets.iter().map(|it| it.offset)), [10]);
+    });
+}
+
+#[test]
+fn a_repeated_restore_brings_back_no_deleted_topic_or_group() {
+    run(async |it| {
+        let mut options = it.prepare(5).await;
+        assert!(it.take(Step::Restore).await);
+        assert_eq!(it.committed().await, [5]);
+        let admin = it.site.admin().await;
+        admin.delete_group("group").await.unwrap();
+        it.set_defaults(&changes(&[("delete.topic.retention.ms", "0")])).await;
+        admin.delete_topic(COMPACTED).await.unwrap();
+        it.world.sleep(QUIET).await;
+
+        let report = it.repeat(&options).await;
+        assert!(
+            matches!(&report.left_out[..], [it] if it.ends_with("pass --topic compacted")),
+            "{report:?}"
+        );
+        assert!(admin.list_topics().await.unwrap().iter().all(|it| it.name != COMPACTED));
+        assert!(it.committed().await.is_empty());
+
+        it.start_empty_cluster().await;
+        let refused = it.restore_into(&it.site, &options).await.unwrap_err();
+        assert!(refused.to_string().contains("its backup is outdated"), "{refused}");
+        options.topics.push(COMPACTED.into());
+        let report = it.repeat(&options).await;
+        assert_eq!((report.topics, report.failed_topics), (1, 0), "{report:?}");
+    });
+}
+
+#[test]
+fn a_restore_with_unfinished_settings_keeps_those_that_were_changed_or_deleted() {
+    run(async |it| {
+        let retention = [("log.retention.ms", "3600000"), ("log.retention.bytes", "1000000")];
+        it.set_defaults(&changes(&retention)).await;
+        it.set_defaults(&changes(&[("min.insync.replicas", "2")])).await;
+        let options = it.prepare(5).await;
+        it.start_empty_cluster().await;
+        it.set_defaults(&changes(&[("log.retention.ms", "-1")])).await;
+        assert_eq!(it.repeat(&options).await.settings, 2);
+        it.set_defaults(&[ConfigChange::Reset("log.retention.bytes".into())]).await;
+        // As after a run without the key, and after interrupted writes of the topics' markers.
+        it.objects.with_objects(|all| {
+            all.retain(|key, _| !key.ends_with("-settings"));
+            let markers = all.iter_mut().filter(|it| it.0.starts_with("restored/"));
+            markers.filter(|it| it.0.contains("/topics/")).for_each(|it| it.1.clear());
+        });
+
+        assert_eq!(it.repeat(&options).await.left_out, [""; 0]);
+        it.world.sleep(QUIET).await;
+        let found = it.site.admin().await.describe_cluster_configs(None).await.unwrap();
+        let found = Vec::from_iter(found.iter().map(|it| (&*it.name, it.value.as_deref())));
+        assert_eq!(found, [("log.retention.ms", Some("-1")), ("min.insync.replicas", Some("2"))]);
+    });
+}
+
+#[test]
+fn a_restore_that_a_quorum_recovery_has_undone_keeps_the_later_records() {
+    run(async |it| {
+        it.set_defaults(&changes(&[("log.retention.bytes", "1000000")])).await;
+        let mut options = it.prepare(15).await;
+        it.set(&[("retention.ms", "600000")]).await;
+        it.take(Step::Wait).await;
+        it.start_empty_cluster().await;
+        let empty = it.site.back_up().await;
+        it.repeat(&options).await;
+        it.set(&[("retention.ms", "-1")]).await;
+        it.write(10).await;
+        it.take(Step::Wait).await;
+        it.site.kill_all();
+        it.world.sleep(Duration::from_secs(600)).await;
+        it.site.recover_quorum(empty).await;
+        it.site.start_all();
+
+        let attempt = async || it.restore_into(&it.site, &options).await;
+        let report = eventually(&it.world, "the cluster takes the store over", attempt).await;
+        assert!(
+            report.left_out.iter().any(|it| it.contains("before a quorum recovery")),
+            "{report:?}"
+        );
+        options.topics.push(TIERED.into());
+        it.repeat(&options).await;
+        it.world.sleep(QUIET).await;
+        let partition = partitions(&it.site.connect().await).await.pop().unwrap();
+        assert_eq!((partition.start_offset, partition.remote_end_offset), (0, Some(20)));
+        assert_eq!(it.committed().await, [10]);
+    });
+}
+
+#[test]
+fn only_one_of_two_concurrent_restores_gets_the_topics() {
+    for delay_ms in [0, 20, 200, 2_000] {
+        run(async |it| {
+            let options = it.prepare(5).await;
+            let other = it.new_site();
+            other.start_all();
+            other.until_brokers_serve().await;
+            it.start_empty_cluster().await;
+            let second = async {
+                it.world.sleep(Duration::from_millis(delay_ms)).await;
+                it.restore_into(&other, &options).await
+            };
+            let (first, second) =
+                futures_lite::future::zip(it.restore_into(&it.site, &options), second).await;
+            let (winner, loser) =
+                if second.is_ok() { (&other, &it.site) } else { (&it.site, &other) };
+            assert!(
+                loser.admin().await.list_topics().await.unwrap().is_empty(),
+                "{first:?} {second:?}"
+            );
+            // Both may have failed. The cluster without the topics must not block the other one.
+            assert_eq!(it.restore_into(winner, &options).await.unwrap().topics, 2);
+        });
+    }
+}
+
+#[test]
+fn the_original_takes_the_store_back_only_in_a_quorum_recovery() {
+    run(async |it| {
+        let options = it.prepare(5).await;
+        it.set(SHORT_LOCAL_RETENTION).await;
+        let has_manifest = |it: &Schedule| {
+            it.objects.with_objects(|all| all.keys().any(|key| key.ends_with(".manifest")))
+        };
+        while !has_manifest(it) {
+            it.write(2).await;
+            it.world.sleep(Duration::from_secs(1)).await;
+        }
+        it.settle().await;
+        let backup = it.site.back_up().await;
+        it.start_empty_cluster().await;
+        it.repeat(&options).await;
+        it.world.sleep(QUIET * 2).await;
+        it.site.kill_all();
+
+        it.objects.with_objects(|all| all.retain(|key, _| !key.starts_with("replaced/")));
+        it.site = it.retired.pop().unwrap();
+        it.site.start_all();
+        it.world.sleep(QUIET).await;
+        let health = it.site.admin().await.cluster_health().await.unwrap();
+        assert!(health.problems.iter().any(|it| it.kind == "object_store_in_use"), "{health:?}");
+
+        it.backups = vec![backup];
+        assert!(it.take(Step::RecoverQuorum).await);
+        it.site.until_tiering_works().await;
+        it.write(10).await;
+        it.settle().await;
+        assert!(it.take(Step::Restore).await);
+        it.settle().await;
+    });
+}
+
+#[test]
+fn a_cluster_that_was_lost_right_after_its_restore_is_reported_as_incomplete() {
+    for (ran, is_reported) in [(Duration::ZERO, true), (QUIET, false)] {
+        run(async |it| {
+            let options = it.prepare(5).await;
+            it.start_empty_cluster().await;
+            let from_cluster = it.site.admin().await.describe_cluster().await.unwrap().cluster_id;
+            it.repeat(&options).await;
+            it.world.sleep(ran).await;
+            it.start_empty_cluster().await;
+            let report = it.repeat(&RestoreOptions { from_cluster, ..options.clone() }).await;
+            let is_advised = report.left_out.iter().any(|it| it.ends_with("--allow-outdated"));
+            assert_eq!(is_advised, is_reported, "{report:?}");
+            if is_advised {
+                it.repeat(&RestoreOptions { allow_outdated: true, ..options }).await;
+            }
+            assert_eq!(it.committed().await, [5]);
+        });
+    }
+}
