@@ -174,7 +174,7 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// The names of the dynamic settings that the new cluster has for its brokers or for one of them.
+    /// The names of the new cluster's dynamic settings for all brokers, or for one broker.
     async fn dynamic_settings(
         &self,
         resource: &Resource,
@@ -195,8 +195,8 @@ impl Restore<'_> {
         Ok(names.filter(|name| name != "min.insync.replicas").collect())
     }
 
-    /// Restores each config and quota at most once. A shorter retention that replaced the operator's
-    /// would delete records.
+    /// Restores each config and quota at most once. A shorter retention that replaced the
+    /// operator's would delete records.
     async fn restore_configs(&mut self, settings: &Settings) -> Result<(), RestoreError> {
         let mode = if self.options.dry_run { Mode::Validate } else { Mode::Apply };
         let directory = markers::key(&self.own_id, "settings");

@@ -261,9 +261,9 @@ impl Restore<'_> {
     pub(super) async fn take_over(&self, rivals: &[String]) -> Result<(), RestoreError> {
         let StoreReader { world, store } = self.store;
         for id in rivals {
-            // This cluster will replace manifests and checkpoints that the rival's metadata lists. A
-            // newer claim makes the rival need a quorum recovery, in which it reads the store again,
-            // even if the operator deletes the object under `replaced/`.
+            // This cluster will replace manifests and checkpoints that the rival's metadata lists.
+            // A newer claim makes the rival need a quorum recovery, in which it reads the store
+            // again, even if the operator deletes the object under `replaced/`.
             let newest = self.store.claims(id).await?.pop().filter(|it| it.nonce != TAKEOVER_NONCE);
             let claim = newest.map(|it| {
                 // The rival may have committed one more claim than it has published.
