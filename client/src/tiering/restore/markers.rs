@@ -68,7 +68,7 @@ impl Restore<'_> {
         Ok(self.store.retry(put).await?)
     }
 
-    /// Writes a marker with a random name into `directory`, and returns its key.
+    /// Writes a marker under a random name into `directory`, and returns its key.
     pub(super) async fn add_marker(
         &self,
         directory: &str,
@@ -87,7 +87,7 @@ impl Restore<'_> {
     ) -> Result<Vec<(K, T)>, ReadError> {
         let (prefix, mut keys) = (format!("{directory}/"), Vec::new());
         let note = |it: runtime::ObjectInfo| {
-            // A directory store lists an interrupted write as an empty object.
+            // A `file://` store lists the leftover file of an interrupted write as an empty object.
             let name = it.key.strip_prefix(&prefix).filter(|_| it.bytes > 0);
             keys.extend(name.and_then(&select).map(|selected| (selected, it.key)));
         };
@@ -143,7 +143,8 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Records that the cluster has `topic`, and writes new records from the offsets `ends` on.
+    /// Writes the marker of a restored topic. `ends` has, for each partition, the first offset at
+    /// which the new cluster may append records of its own.
     pub(super) async fn mark_created(
         &mut self,
         topic: TopicId,
@@ -162,7 +163,8 @@ impl Restore<'_> {
 }
 
 impl TopicMarker {
-    /// Lowers the partitions' `ends` to where the records of this marker's cluster may begin.
+    /// Limits each partition's offset in `ends` to [`Self::ends`], so that a restored group offset
+    /// skips no record that was written after the earlier restore.
     pub(super) fn lower(&self, ends: &mut [i64]) {
         for (index, end) in ends.iter_mut().enumerate() {
             *end = self.ends.get(index).map_or(0, |own| (*own).max(0).min(*end));

@@ -141,7 +141,8 @@ impl Restore<'_> {
         markers::key(&self.own_id, &format!("{}-{step}", self.report.cluster_id))
     }
 
-    /// The new cluster's recovery generation, or `None` if no broker reports it.
+    /// A number that increases with each quorum recovery of the new cluster (see [`generation`]),
+    /// or `None` if no broker responds.
     async fn generation(&self) -> Result<Option<u32>, RestoreError> {
         let reports = self.admin.inspect_all(&ClusterQuery {}, QUERY_TIMEOUT).await?;
         Ok(reports.into_iter().filter_map(|it| Some(generation(it.1.ok()?.metadata_offset))).max())
@@ -183,7 +184,7 @@ impl Restore<'_> {
             Resource::BrokerDefault => {
                 (self.admin.describe_cluster_configs(None).await?, ConfigSource::Cluster)
             }
-            // The new cluster need not have that broker.
+            // The request fails if the new cluster has no broker with this id.
             Resource::Broker(id) => {
                 let entries = self.admin.describe_cluster_configs(Some(id.get())).await;
                 (entries.unwrap_or_default(), ConfigSource::Broker)
@@ -191,7 +192,8 @@ impl Restore<'_> {
             _ => return Ok(BTreeSet::new()),
         };
         let names = entries.into_iter().filter(|it| it.source == source).map(|it| it.name);
-        // Every cluster has this one from its start (KIP-966), so it is no choice of the operator.
+        // The controller sets `min.insync.replicas` in every new cluster (KIP-966), so its presence
+        // does not show that the operator has chosen a value.
         Ok(names.filter(|name| name != "min.insync.replicas").collect())
     }
 

@@ -12,9 +12,11 @@ use super::topics::FoundTopic;
 use super::{Restore, RestoreError, RestoreEvent, markers};
 use crate::tiering::{ObjectReader, ReadError, StoreReader};
 
-/// The directory in which restores list their topics, with a subdirectory for each new cluster.
+/// The directory in the object store where a restore lists the ids of the topics that it is about
+/// to create. It has a subdirectory for each new cluster.
 const ANNOUNCEMENTS: &str = "restoring";
-/// The nonce of the claim that a restore publishes in the name of a cluster that it replaces.
+/// Identifies the [`StoreClaim`] with which a restore fences the old cluster, so that a repeated
+/// restore does not write another one.
 const TAKEOVER_NONCE: u64 = u64::MAX;
 
 /// The backups of each cluster, by cluster id.
@@ -234,8 +236,9 @@ impl Restore<'_> {
         Ok(all.into_iter().filter(|it| !it.1.is_disjoint(&ids)).map(|it| it.0).collect())
     }
 
-    /// Makes sure that no cluster but the stopped `rivals` is getting one of `topics`. Each restore
-    /// writes before it reads, so at least one of two concurrent restores notices the other.
+    /// Fails if one of `topics` is also being restored into another cluster, except the `rivals`,
+    /// which are known to have stopped. Each restore writes its own list of topics before it reads
+    /// the other lists, so at least one of two concurrent restores notices the other.
     pub(super) async fn announce(
         &self,
         topics: &[FoundTopic],
@@ -251,7 +254,8 @@ impl Restore<'_> {
         else {
             return Ok(());
         };
-        // Otherwise this cluster would block the other restore for as long as it runs.
+        // Withdraw the list of topics. While this cluster runs, the list would make every restore
+        // of those topics into the other cluster fail.
         self.write_marker(&key, &new[..0].to_vec()).await?;
         Err(RestoreError::Concurrent(other))
     }
@@ -261,9 +265,10 @@ impl Restore<'_> {
     pub(super) async fn take_over(&self, rivals: &[String]) -> Result<(), RestoreError> {
         let StoreReader { world, store } = self.store;
         for id in rivals {
-            // This cluster will replace manifests and checkpoints that the rival's metadata lists.
-            // A newer claim makes the rival need a quorum recovery, in which it reads the store
-            // again, even if the operator deletes the object under `replaced/`.
+            // The new cluster will delete manifests and checkpoints that the stopped cluster still
+            // refers to. After a newer ownership claim in its name, the stopped cluster cannot
+            // write to the store until a quorum recovery has made it read the store again. That
+            // holds even if the operator deletes the object under `replaced/`.
             let newest = self.store.claims(id).await?.pop().filter(|it| it.nonce != TAKEOVER_NONCE);
             let claim = newest.map(|it| {
                 // The rival may have committed one more claim than it has published.

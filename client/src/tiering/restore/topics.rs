@@ -32,7 +32,7 @@ pub(super) struct FoundTopic {
     was_tiered: bool,
     /// Whether the topic was restored into another cluster before, which may have added records.
     has_successor: bool,
-    /// The markers of those clusters.
+    /// The topic's marker from each cluster that it was restored into before.
     markers: Vec<TopicMarker>,
     /// The checkpoint that the topic's settings were read from. `None` if they are from the backup,
     /// or from a copy of the checkpoint.
