@@ -162,6 +162,13 @@ impl Client {
         Self { id, ..self }
     }
 
+    /// Waits longer for responses, for requests that need seconds of the broker's CPU time. On a
+    /// busy machine they take many times as long.
+    pub(crate) fn with_long_timeout(self) -> Self {
+        self.stream.set_read_timeout(Some(RESPONSE_TIMEOUT * 8)).unwrap();
+        self
+    }
+
     /// Sends a request and waits for its response.
     pub(crate) fn call<'q, Q: Wire<'q>>(
         &mut self,

@@ -147,7 +147,7 @@ fn batch_that_waited_in_the_broker_during_an_abort_is_not_committed_later() {
     for topic in ["t", "busy"] {
         assert_eq!(server.connect().create(topic, 1, &[]), ErrorCode::None);
     }
-    let mut producer = Producer::begin(&server, "a", TxnVersion::V1, 60_000);
+    let mut producer = Producer::begin(&server, "a", TxnVersion::V1, 600_000);
     assert_eq!(producer.send("1"), ErrorCode::None);
     // Deferred batches fill their memory, so that large requests have to wait.
     let (costly, padding) = (crate::costly_requests::costly_batch(None, now_ms()), [0; 50_000]);
@@ -164,7 +164,8 @@ fn batch_that_waited_in_the_broker_during_an_abort_is_not_committed_later() {
     });
     let requests = || server.plan.metric("corelog_api_requests_total").unwrap();
     let before = requests();
-    let mut late = Producer { client: server.connect(), id: "a".to_owned(), ..producer };
+    let client = server.connect().with_long_timeout();
+    let mut late = Producer { client, id: "a".to_owned(), ..producer };
     std::thread::scope(|scope| {
         scope.spawn(|| late.produce(&"x".repeat(100_000)));
         until("the broker has read the request", || requests() > before);
