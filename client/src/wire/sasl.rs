@@ -22,8 +22,8 @@ use crate::error::{ChannelError, ClientError, NO_TOKEN};
 use crate::oauth::{OauthError, TokenSource};
 
 /// Minimum time before session expiry at which to re-authenticate, since the requests may queue
-/// behind a long-polling fetch.
-const REAUTHENTICATION_MARGIN: Duration = Duration::from_secs(2);
+/// behind a long-polling fetch or behind produce requests that wait for a slow disk.
+const REAUTHENTICATION_MARGIN: Duration = Duration::from_secs(5);
 const TOKEN_RETRY_BACKOFF: Duration = Duration::from_millis(250);
 
 /// A connection that can carry Kafka requests, in either Kafka or native frames.
@@ -278,6 +278,6 @@ mod tests {
     #[test]
     fn reauthentication_precedes_the_expiry() {
         let delay = |seconds| reauthentication_delay(Duration::from_secs(seconds)).as_secs();
-        assert_eq!([2, 10, 110].map(delay), [1, 8, 93]);
+        assert_eq!([2, 10, 110].map(delay), [1, 5, 93]);
     }
 }
