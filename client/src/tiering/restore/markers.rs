@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use metadata::DecodeError;
 use metadata::remote::backup::BACKUP_BYTES_MAX;
+use metadata::remote::checkpoint::{CheckpointKey, newest_of_cluster};
 use protocol::TopicId;
 use protocol::crc::crc32c;
 use serde::de::DeserializeOwned;
@@ -114,11 +115,20 @@ impl Restore<'_> {
     pub(super) async fn drop_deleted(
         &mut self,
         topics: &mut Vec<FoundTopic>,
+        checkpoints: &[CheckpointKey],
     ) -> Result<(), RestoreError> {
         self.markers = self.topic_markers(&self.own_id, topics).await?;
-        let is_deleted = |id| self.markers.contains_key(&id) && !self.existing.contains_key(&id);
+        // A restore that was interrupted right after it created a topic has written no marker. The
+        // checkpoints of this cluster's leaders then show that it had the topic.
+        let led = newest_of_cluster(&self.own_id, checkpoints);
+        let was_restored = |id| {
+            self.markers.contains_key(&id)
+                || led.contains_key(&id) && self.report.cluster_id != self.own_id
+        };
+        let deleted = topics.iter().map(|it| it.backup.id).filter(|id| was_restored(*id));
+        let deleted = BTreeSet::from_iter(deleted.filter(|id| !self.existing.contains_key(id)));
         let mut kept = BTreeSet::new();
-        if topics.iter().any(|it| is_deleted(it.backup.id)) {
+        if !deleted.is_empty() {
             kept.extend(self.admin.deleted_topics().await?.into_iter().map(|it| it.id));
         }
         topics.retain_mut(|FoundTopic { backup, .. }| {
@@ -126,7 +136,7 @@ impl Restore<'_> {
                 backup.name.clone_from(name);
             }
             let name = &backup.name;
-            let advice = match is_deleted(backup.id) {
+            let advice = match deleted.contains(&backup.id) {
                 true if kept.contains(&backup.id.to_string()) => {
                     format!("'corelog topic restore {name}' undoes its deletion")
                 }

@@ -196,7 +196,7 @@ impl Restore<'_> {
             self.report.left_out.extend(unknown.into_values());
         }
         let mut topics = self.select(topics.into_values().collect())?;
-        self.drop_deleted(&mut topics).await?;
+        self.drop_deleted(&mut topics, &keys).await?;
         self.apply_successors(&mut topics, &source.successors, &keys).await?;
         Ok(topics)
     }

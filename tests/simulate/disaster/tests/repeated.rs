@@ -145,6 +145,23 @@ fn a_repeated_restore_brings_back_no_deleted_topic_or_group() {
 }
 
 #[test]
+fn a_deleted_topic_stays_deleted_if_the_restore_was_interrupted_before_its_marker() {
+    run(async |it| {
+        let options = it.prepare(5).await;
+        assert!(it.take(Step::Restore).await);
+        it.set_defaults(&changes(&[("delete.topic.retention.ms", "0")])).await;
+        it.world.sleep(QUIET).await;
+        it.objects.with_objects(|all| all.retain(|key, _| !key.starts_with("restored/")));
+        let admin = it.site.admin().await;
+        admin.delete_topic(COMPACTED).await.unwrap();
+
+        let report = it.repeat(&options).await;
+        assert!(report.left_out.iter().any(|it| it.contains("no longer has it")), "{report:?}");
+        assert!(admin.list_topics().await.unwrap().iter().all(|it| it.name != COMPACTED));
+    });
+}
+
+#[test]
 fn a_restore_with_unfinished_settings_keeps_those_that_were_changed_or_deleted() {
     run(async |it| {
         let retention = [("log.retention.ms", "3600000"), ("log.retention.bytes", "1000000")];
