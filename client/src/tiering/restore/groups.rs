@@ -7,6 +7,7 @@ use metadata::remote::backup::{Backup, OffsetBackup};
 use protocol::TopicPartition;
 
 use super::{Restore, RestoreError, markers};
+use crate::tiering::ReadError;
 use crate::{Admin, ClientError, ErrorCode, GroupOffset};
 
 /// How many groups are restored at a time.
@@ -23,7 +24,27 @@ pub(super) type Ends = BTreeMap<TopicPartition, i64>;
 /// have been restored.
 type OffsetsMarker = BTreeMap<String, BTreeSet<u64>>;
 
+fn markers_directory(new_cluster: &str, lost_cluster: &str) -> String {
+    markers::key(new_cluster, &format!("offsets/{lost_cluster}"))
+}
+
 impl Restore<'_> {
+    /// The groups whose offsets earlier restores of `lost_cluster` have committed in `new_cluster`.
+    pub(super) async fn restored_groups(
+        &self,
+        new_cluster: &str,
+        lost_cluster: &str,
+    ) -> Result<OffsetsMarker, ReadError> {
+        let (directory, mut all) =
+            (markers_directory(new_cluster, lost_cluster), OffsetsMarker::new());
+        for ((), marker) in self.read_markers::<_, OffsetsMarker>(&directory, |_| Some(())).await? {
+            for (group, nonces) in marker {
+                all.entry(group).or_default().extend(nonces);
+            }
+        }
+        Ok(all)
+    }
+
     /// Commits the offsets that the groups do not have yet, except those that an earlier restore
     /// has committed: they have been deleted or have expired since.
     pub(super) async fn restore_groups(
@@ -31,13 +52,8 @@ impl Restore<'_> {
         backups: &[Backup],
         ends: &Ends,
     ) -> Result<(), RestoreError> {
-        let directory = markers::key(&self.own_id, &format!("offsets/{}", self.report.cluster_id));
-        let mut done = OffsetsMarker::new();
-        for ((), marker) in self.read_markers::<_, OffsetsMarker>(&directory, |_| Some(())).await? {
-            for (group, nonces) in marker {
-                done.entry(group).or_default().extend(nonces);
-            }
-        }
+        let directory = markers_directory(&self.own_id, &self.report.cluster_id);
+        let done = self.restored_groups(&self.own_id, &self.report.cluster_id).await?;
         let nonce = |partition: &TopicPartition| self.markers[&partition.topic].nonce;
         let restored: BTreeMap<_, _> =
             self.report.partitions.iter().map(|it| (it.partition, it)).collect();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use inspect::tiering::TieringQuery;
 use metadata::remote::backup::{BACKUP_BYTES_MAX, Backup, CLUSTERS_DIRECTORY, replaced_directory};
-use metadata::remote::ownership::{CLAIM_INTERVAL_MS_MAX, StoreClaim};
+use metadata::remote::ownership::CLAIM_INTERVAL_MS_MAX;
 use protocol::TopicId;
 
 use super::topics::FoundTopic;
@@ -15,9 +15,6 @@ use crate::tiering::{ObjectReader, ReadError, StoreReader};
 /// The directory in the object store where a restore lists the ids of the topics that it is about
 /// to create. It has a subdirectory for each new cluster.
 const ANNOUNCEMENTS: &str = "restoring";
-/// Identifies the [`StoreClaim`] with which a restore fences the old cluster, so that a repeated
-/// restore does not write another one.
-const TAKEOVER_NONCE: u64 = u64::MAX;
 
 /// The backups of each cluster, by cluster id.
 type Backups = BTreeMap<String, Vec<Backup>>;
@@ -81,7 +78,7 @@ impl Restore<'_> {
         self.report.left_out = corrupt.chain(absent).collect();
         self.report.last_active_ms = self.last_activity(&id, &backups).await?.0;
         (self.report.cluster_id, self.report.backup_ms) = (id, newest.taken_ms);
-        self.check_backed_up_since_restore(newest.interval_ms).await?;
+        self.check_backed_up_since_restore(&backups).await?;
         Ok(Source { newest, backups, others, successors })
     }
 
@@ -90,23 +87,35 @@ impl Restore<'_> {
         if self.report.cluster_id == self.own_id {
             return Ok(());
         }
-        let marker = (&self.report.cluster_id, self.store.world.wall_ms());
-        self.write_marker(&markers::key(&self.own_id, "last/time"), &marker).await
+        let key = markers::key(&self.own_id, &format!("times/{}", self.report.cluster_id));
+        self.write_marker(&key, &self.store.world.wall_ms()).await
     }
 
-    /// Reports if the lost cluster stopped too soon after its own restore to back up the result.
-    /// Its brokers write their backups every `interval_ms`.
-    async fn check_backed_up_since_restore(&mut self, interval_ms: i64) -> Result<(), ReadError> {
+    /// Reports if a broker of the lost cluster stopped too soon after that cluster's own restore to
+    /// back up the result.
+    async fn check_backed_up_since_restore(&mut self, backups: &[Backup]) -> Result<(), ReadError> {
         let id = &self.report.cluster_id;
-        let found: Vec<((), (String, i64))> =
-            self.read_markers(&markers::key(id, "last"), |_| Some(())).await?;
-        for ((), (original, restored_ms)) in found {
-            let ran_ms = self.report.last_active_ms.saturating_sub(restored_ms);
-            if *id != self.own_id && ran_ms < interval_ms.saturating_mul(2) {
+        if *id == self.own_id {
+            return Ok(());
+        }
+        let interval_ms = backups.iter().map(|it| it.interval_ms).max().unwrap_or(0);
+        let (directory, original) = (markers::key(id, "times"), |name: &str| Some(name.to_owned()));
+        for (original, restored_ms) in self.read_markers::<_, i64>(&directory, original).await? {
+            let due_ms = restored_ms.saturating_add(interval_ms.saturating_mul(2));
+            let mut is_incomplete = self.report.last_active_ms < due_ms;
+            // A broker may also have stopped before the others. An old backup alone does not show
+            // that, because a broker rarely rewrites a backup that has not changed.
+            if !is_incomplete && backups.iter().any(|it| it.taken_ms < due_ms) {
+                let saved = backups.iter().flat_map(|it| &it.groups).map(|it| &it.id);
+                let (saved, restored) =
+                    (BTreeSet::from_iter(saved), self.restored_groups(id, &original).await?);
+                is_incomplete = restored.keys().any(|it| !saved.contains(it));
+            }
+            if is_incomplete {
                 self.report.left_out.push(format!(
-                    "cluster {id} stopped right after it was restored, so its backup may lack topics, \
-                     offsets, settings, ACLs and users; add them with --from-cluster {original} \
-                     --allow-outdated"
+                    "a broker of cluster {id} wrote its last backup at the time of that cluster's own \
+                     restore, so topics, offsets, settings, ACLs or users may be missing; add them \
+                     with --from-cluster {original} --allow-outdated"
                 ));
             }
         }
@@ -265,21 +274,9 @@ impl Restore<'_> {
     pub(super) async fn take_over(&self, rivals: &[String]) -> Result<(), RestoreError> {
         let StoreReader { world, store } = self.store;
         for id in rivals {
-            // The new cluster will delete manifests and checkpoints that the stopped cluster still
-            // refers to. After a newer ownership claim in its name, the stopped cluster cannot
-            // write to the store until a quorum recovery has made it read the store again. That
-            // holds even if the operator deletes the object under `replaced/`.
-            let newest = self.store.claims(id).await?.pop().filter(|it| it.nonce != TAKEOVER_NONCE);
-            let claim = newest.map(|it| {
-                // The rival may have committed one more claim than it has published.
-                let sequence = it.sequence.saturating_add(2);
-                StoreClaim { sequence, nonce: TAKEOVER_NONCE, ..it }.key(id)
-            });
-            let replaced = format!("{}/by-{}", replaced_directory(id), self.own_id);
-            for key in std::iter::once(replaced).chain(claim) {
-                let put = async || store.put(world, &key, vec![self.own_id.clone().into()]).await;
-                self.store.retry(put).await?;
-            }
+            let key = format!("{}/by-{}", replaced_directory(id), self.own_id);
+            let put = async || store.put(world, &key, vec![self.own_id.clone().into()]).await;
+            self.store.retry(put).await?;
         }
         Ok(())
     }

@@ -248,38 +248,51 @@ fn only_one_of_two_concurrent_restores_gets_the_topics() {
 }
 
 #[test]
-fn the_original_takes_the_store_back_only_in_a_quorum_recovery() {
+fn the_original_never_changes_the_store_again_even_after_a_quorum_recovery() {
     run(async |it| {
         let options = it.prepare(5).await;
-        it.set(SHORT_LOCAL_RETENTION).await;
-        let has_manifest = |it: &Schedule| {
-            it.objects.with_objects(|all| all.keys().any(|key| key.ends_with(".manifest")))
-        };
-        while !has_manifest(it) {
-            it.write(2).await;
-            it.world.sleep(Duration::from_secs(1)).await;
-        }
-        it.settle().await;
-        let backup = it.site.back_up().await;
         it.start_empty_cluster().await;
         it.repeat(&options).await;
-        it.world.sleep(QUIET * 2).await;
+        it.world.sleep(QUIET).await;
         it.site.kill_all();
+        let objects = it.objects.with_objects(|all| all.clone());
 
-        it.objects.with_objects(|all| all.retain(|key, _| !key.starts_with("replaced/")));
         it.site = it.retired.pop().unwrap();
+        it.site.recover_quorum(it.backups[0].clone()).await;
         it.site.start_all();
+        it.world.sleep(QUIET * 3).await;
+        it.write(10).await;
         it.world.sleep(QUIET).await;
         let health = it.site.admin().await.cluster_health().await.unwrap();
         assert!(health.problems.iter().any(|it| it.kind == "object_store_in_use"), "{health:?}");
+        assert!(it.objects.with_objects(|all| *all == objects));
+    });
+}
 
-        it.backups = vec![backup];
-        assert!(it.take(Step::RecoverQuorum).await);
-        it.site.until_tiering_works().await;
-        it.write(10).await;
-        it.settle().await;
-        assert!(it.take(Step::Restore).await);
-        it.settle().await;
+#[test]
+fn groups_whose_broker_was_lost_right_after_a_restore_are_reported() {
+    run(async |it| {
+        let options = it.prepare(5).await;
+        it.start_empty_cluster().await;
+        let from_cluster = it.site.admin().await.describe_cluster().await.unwrap().cluster_id;
+        let (directory, before_ms) =
+            (format!("clusters/{}/", from_cluster.as_ref().unwrap()), it.world.wall_ms());
+        it.repeat(&options).await;
+        it.world.sleep(QUIET).await;
+        it.start_empty_cluster().await;
+        // The group's coordinator has backed up nothing since the restore began.
+        it.objects.with_objects(|all| {
+            for (_, bytes) in all.iter_mut().filter(|it| it.0.starts_with(&directory)) {
+                let mut backup = metadata::remote::backup::Backup::decode(bytes).unwrap();
+                if !std::mem::take(&mut backup.groups).is_empty() {
+                    backup.taken_ms = before_ms;
+                    *bytes = backup.encode().into();
+                }
+            }
+        });
+
+        let report = it.repeat(&RestoreOptions { from_cluster, ..options }).await;
+        assert!(report.left_out.iter().any(|it| it.ends_with("--allow-outdated")), "{report:?}");
     });
 }
 
