@@ -2,13 +2,13 @@
 //!
 //! Each step writes records, does one thing at random, and then compares the running cluster and
 //! the store with a model of every record that was ever uploaded ([`model`]). Half of the schedules
-//! also keep transactions open across the steps ([`transactions`]), and half repeat their restores
-//! ([`repeats`]).
+//! also keep transactions open across the steps ([`transactions`]), half repeat their restores
+//! ([`repeats`]), and a quarter interrupt them ([`interruptions`]).
 
 use std::time::Duration;
 
 use ::tests::seeded::SeededRng;
-use client::tiering::restore::{RestoreOptions, restore};
+use client::tiering::restore::{ItemKind, RestoreOptions, restore};
 use client::{Admin, ConfigChange, NewTopic};
 use metadata::backup::Backup;
 use runtime::sim::{ObjectFaults, Sim, SimObjects};
@@ -18,6 +18,7 @@ use crate::Totals;
 use crate::health::eventually;
 use crate::mix::pick;
 
+mod interruptions;
 mod model;
 mod repeats;
 mod site;
@@ -25,6 +26,7 @@ mod site;
 mod tests;
 mod transactions;
 
+use interruptions::Item;
 use model::Model;
 use repeats::Repeats;
 pub(crate) use site::back_up;
@@ -70,10 +72,11 @@ const STEPS: [(Step, u64, &str); 11] = [
 ];
 
 const REPEATED: &str = "disaster: a restore is repeated after deletions";
+const INTERRUPTED: &str = "disaster: a restore is interrupted, and what it has created is deleted";
 
 /// The names of the steps, which a long run must all have taken.
 pub(crate) fn marks() -> impl Iterator<Item = &'static str> {
-    STEPS.iter().map(|it| it.2).chain([REPEATED])
+    STEPS.iter().map(|it| it.2).chain([REPEATED, INTERRUPTED])
 }
 
 struct Schedule {
@@ -90,10 +93,12 @@ struct Schedule {
     model: Model,
     transactions: Option<Transactions>,
     repeats: Option<Repeats>,
+    /// The number of restores that were interrupted.
+    interruptions: u64,
 }
 
 pub(crate) async fn simulate(sim: Sim, world: World) -> Totals {
-    let mut this = Schedule::start(&sim, world, None).await;
+    let mut this = Schedule::start(&sim, world, None, sim.seed() % 64 >= 48).await;
     // Not drawn from `seeded`, which would change the schedules of the regression seeds.
     if sim.seed() % 8 >= 4 {
         this.transactions = Some(Transactions::start(&this.site, new_topic, sim.seed()).await);
@@ -138,6 +143,9 @@ pub(crate) async fn simulate(sim: Sim, world: World) -> Totals {
     this.check(false).await;
     this.site.until_tiering_works().await;
     totals
+        .marks
+        .extend((this.interruptions > 0).then_some(((INTERRUPTED, ""), this.interruptions)));
+    totals
 }
 
 fn changes(configs: &[(&str, &str)]) -> Vec<ConfigChange> {
@@ -153,9 +161,10 @@ fn new_topic(name: &str) -> NewTopic {
 
 impl Schedule {
     /// Starts a cluster with untiered topics. `site_seed` replaces the random one of [`Site`].
-    async fn start(sim: &Sim, world: World, site_seed: Option<u64>) -> Self {
+    async fn start(sim: &Sim, world: World, site_seed: Option<u64>, is_secure: bool) -> Self {
         let (mut seeded, objects) = (SeededRng::new(sim.seed()), SimObjects::default());
-        let site = Site::new(sim, 0, &objects, site_seed.unwrap_or_else(|| seeded.bits()));
+        let site =
+            Site::new(sim, 0, &objects, site_seed.unwrap_or_else(|| seeded.bits()), is_secure);
         site.start_all();
         let (retired, backups, model) = (Vec::new(), Vec::new(), Model::default());
         let mut this = Self {
@@ -169,6 +178,7 @@ impl Schedule {
             model,
             transactions: None,
             repeats: None,
+            interruptions: 0,
         };
         this.create_topics().await;
         this
@@ -289,7 +299,8 @@ impl Schedule {
 
     fn new_site(&mut self) -> Site {
         self.sites += 1;
-        Site::new(&self.site.sim, self.sites - 1, &self.objects, self.seeded.bits())
+        let Site { sim, is_secure, .. } = &self.site;
+        Site::new(sim, self.sites - 1, &self.objects, self.seeded.bits(), *is_secure)
     }
 
     /// Continues on new machines. The stopped ones keep their disks.
@@ -330,23 +341,35 @@ impl Schedule {
         if let Some(repeats) = &mut self.repeats {
             repeats.prepare(&self.site).await;
         }
+        let item = self.site.is_secure.then(|| pick(&mut self.seeded, &Item::ALL));
+        if let Some(item) = item {
+            self.create(item).await;
+        }
         let lost = self.site.admin().await;
         let lost =
             eventually(&self.world, "the cluster id", async || lost.describe_cluster().await).await;
+        self.start_empty_cluster().await;
+        if let Some(item) = item {
+            let (from_cluster, key) = (lost.cluster_id.clone(), Some(interruptions::backup_key()));
+            let options = RestoreOptions { from_cluster, key, ..RestoreOptions::default() };
+            self.interruptions += u64::from(self.interrupt(item, &options).await.is_some());
+        }
         self.restore_from(lost.cluster_id.as_deref(), false).await;
         if self.repeats.as_mut().is_some_and(Repeats::draw_second_loss) {
+            self.start_empty_cluster().await;
             self.restore_from(lost.cluster_id.as_deref(), true).await;
         }
         self.repeats.iter_mut().for_each(|it| it.from_cluster.clone_from(&lost.cluster_id));
     }
 
     async fn restore_from(&mut self, cluster_id: Option<&str>, allow_outdated: bool) {
-        self.start_empty_cluster().await;
         let (cluster, store) = (self.site.connect().await, ObjectStore::simulated(&self.objects));
         let run = async |dry_run| {
             let options = RestoreOptions {
                 from_cluster: cluster_id.map(str::to_owned),
                 allow_outdated,
+                // A fault of the store can end an attempt at any point.
+                restore_in_doubt: ItemKind::ALL.to_vec(),
                 dry_run,
                 ..RestoreOptions::default()
             };

@@ -3,7 +3,7 @@
 //! The settings and ACLs come before the topics, so that no record is ever readable without them,
 //! and the users come last, so that no client is admitted before its group has its offsets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -18,11 +18,17 @@ use crate::{Admin, ClientError, Cluster, ErrorCode};
 
 mod checkpoint_copies;
 mod groups;
+mod in_doubt;
 mod leaders;
 mod markers;
 mod settings;
 mod source;
 mod topics;
+
+pub use in_doubt::ItemKind;
+
+/// How many topics one marker announces, and so how many an interruption can leave in doubt.
+const TOPICS_PER_INTENT: usize = 16;
 
 /// What to restore.
 #[derive(Debug, Clone, Default)]
@@ -39,6 +45,11 @@ pub struct RestoreOptions {
     /// Whether to restore all of a cluster that was already restored into another one. That brings
     /// back what the other cluster has deleted.
     pub allow_outdated: bool,
+    /// The kinds whose [items in doubt](RestoreError::InDoubt) are restored, although that may undo
+    /// a deletion.
+    pub restore_in_doubt: Vec<ItemKind>,
+    /// The kinds whose items in doubt are left out. Takes precedence over `restore_in_doubt`.
+    pub skip_in_doubt: Vec<ItemKind>,
     /// Whether to only compute the report.
     pub dry_run: bool,
 }
@@ -115,6 +126,20 @@ pub enum RestoreError {
     /// The same topics are being restored into the cluster with this id.
     #[error("the same topics are being restored into cluster {0}; only one cluster can have them")]
     Concurrent(String),
+    /// An earlier restore may have created these items, and the operator may have deleted or changed
+    /// them since. The options do not say what to do with them.
+    #[error(
+        "an earlier restore began to restore the following. Either it did not get to them, or they \
+         have been deleted or changed since:\n  {}\nTo restore them, repeat the command with \
+         --restore-in-doubt {kind}. To go on without them, pass --skip-in-doubt {kind}",
+        items.join("\n  ")
+    )]
+    InDoubt {
+        /// The kind of all the items.
+        kind: ItemKind,
+        /// A description of each item.
+        items: Vec<String>,
+    },
     /// The object store cannot be read or written.
     #[error(transparent)]
     Store(#[from] ReadError),
@@ -177,10 +202,7 @@ pub async fn restore(
     }
     let planned = this.plan_topics(&source, topics).await?;
     this.restore_settings(&settings).await?;
-    let mut ends = groups::Ends::new();
-    for topic in planned {
-        this.create_topic(topic, &mut ends).await?;
-    }
+    let ends = this.create_topics(planned).await?;
     if !options.dry_run {
         this.until_recovered().await?;
         this.abort_lost_transactions().await;
@@ -252,10 +274,30 @@ impl Restore<'_> {
         Ok(has_succeeded)
     }
 
+    async fn create_topics(
+        &mut self,
+        mut planned: Vec<topics::PlannedTopic>,
+    ) -> Result<groups::Ends, RestoreError> {
+        let mut ends = groups::Ends::new();
+        while !planned.is_empty() {
+            let chunk = Vec::from_iter(planned.drain(..planned.len().min(TOPICS_PER_INTENT)));
+            let ids = chunk.iter().map(|it| it.restored.id);
+            let new = ids.filter(|id| !self.markers.contains_key(id)).map(|id| id.to_string());
+            let intent = self.write_intent(ItemKind::Topics, new).await?;
+            let mut refused = BTreeSet::new();
+            for topic in chunk {
+                self.create_topic(topic, &mut ends, &mut refused).await?;
+            }
+            self.withdraw(intent, &refused).await?;
+        }
+        Ok(ends)
+    }
+
     async fn create_topic(
         &mut self,
         topic: topics::PlannedTopic,
         ends: &mut groups::Ends,
+        refused: &mut BTreeSet<String>,
     ) -> Result<(), RestoreError> {
         let topics::PlannedTopic { restored, offsets, old_ends, left_out } = topic;
         let (id, name) = (restored.id, restored.name.clone());
@@ -263,6 +305,7 @@ impl Restore<'_> {
             self.is_valid(restored).await?
         } else {
             let outcome = self.admin.restore_tiered_topic(restored).await;
+            refused.extend(in_doubt::is_refused(&outcome).then(|| id.to_string()));
             self.topic_succeeded(&name, outcome)?
         };
         if has_succeeded {

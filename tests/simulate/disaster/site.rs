@@ -14,7 +14,9 @@ use runtime::{ObjectStore, TaskClass, World};
 
 use crate::health::eventually;
 use crate::load::connect_to;
-use crate::machines::{ADMIN, KAFKA, NATIVE, QUORUM, broker_config, coordinator_config};
+use crate::machines::{
+    ADMIN, KAFKA, NATIVE, QUORUM, broker_config, coordinator_config, open_authorization,
+};
 
 /// The brokers' ids. The coordinator is the site's node 0.
 pub(crate) const BROKERS: [u8; 2] = [1, 2];
@@ -27,6 +29,8 @@ pub(crate) struct Site {
     objects: SimObjects,
     /// Decides the brokers' shard counts and how promptly each applies retention.
     seed: u64,
+    /// Whether the brokers have an authorizer and back up their users.
+    pub(crate) is_secure: bool,
     /// The broker that is down, and whether it is only isolated.
     failed: Cell<Option<(u8, bool)>>,
 }
@@ -40,9 +44,15 @@ pub(crate) async fn back_up(world: &World, admin: &Admin, broker: i32) -> Backup
 
 impl Site {
     /// Creates the machines with no node running yet.
-    pub(crate) fn new(sim: &Sim, number: u8, objects: &SimObjects, seed: u64) -> Self {
+    pub(crate) fn new(
+        sim: &Sim,
+        number: u8,
+        objects: &SimObjects,
+        seed: u64,
+        is_secure: bool,
+    ) -> Self {
         let (sim, world, objects) = (sim.clone(), sim.world(NodeId(50)), objects.clone());
-        Self { sim, world, number, objects, seed, failed: Cell::new(None) }
+        Self { sim, world, number, objects, seed, is_secure, failed: Cell::new(None) }
     }
 
     fn machine(&self, node: u8) -> NodeId {
@@ -68,6 +78,8 @@ impl Site {
             admin: self.address(id, ADMIN),
             object_storage: Some(ObjectStore::simulated(&self.objects)),
             scrub_interval: None,
+            authorization: self.is_secure.then(open_authorization),
+            backup_key: self.is_secure.then(super::interruptions::backup_key),
             ..broker_config(id, 1 + (bits & 1) as usize)
         };
         config.membership.coordinators = vec![self.address(0, QUORUM).to_string()];

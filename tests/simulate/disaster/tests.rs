@@ -15,10 +15,14 @@ const SHORT_LOCAL_RETENTION: &[(&str, &str)] = &[("local.retention.ms", "500")];
 const SITE_SEED: u64 = 0b1000;
 
 fn run(scenario: impl AsyncFnOnce(&mut Schedule)) {
+    run_on(false, scenario);
+}
+
+fn run_on(is_secure: bool, scenario: impl AsyncFnOnce(&mut Schedule)) {
     let sim = Sim::new(1);
     let machines = sim.clone();
     let played = sim.run(|world| async move {
-        let mut it = Schedule::start(&machines, world, Some(SITE_SEED)).await;
+        let mut it = Schedule::start(&machines, world, Some(SITE_SEED), is_secure).await;
         let admin = it.site.admin().await;
         admin.reassign(&[((TIERED.to_owned(), 0), Some(vec![1, 2]))]).await.unwrap();
         admin.elect_preferred().await.unwrap();

@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::tiering::restore::{RestoreOptions, restore};
+use client::tiering::restore::{ItemKind, RestoreOptions, restore};
 use client::{Consumer, ConsumerConfig, Isolation, OffsetQuery, Producer, ProducerConfig};
 use client::{Record, Seek};
 use coordinator::{Quorum, RecoveryOptions};
@@ -422,7 +422,11 @@ impl Schedule {
 
     async fn restore(&self, site: &Site, topics: Vec<String>) {
         let store = ObjectStore::simulated(&self.objects);
-        let options = RestoreOptions { topics, ..RestoreOptions::default() };
+        let options = RestoreOptions {
+            topics,
+            restore_in_doubt: ItemKind::ALL.to_vec(),
+            ..RestoreOptions::default()
+        };
         eventually(&self.world, "a restore", async || {
             let report = restore(&site.cluster, &store, &options, &|_| {}).await;
             report.map_err(|it| it.to_string()).and_then(|it| match it.failed_topics {

@@ -7,9 +7,10 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use client::Cluster;
 use client::tiering::restore::{
-    RestoreError, RestoreEvent, RestoreOptions, RestoreReport, RestoredOffsets, restore,
+    ItemKind, RestoreError, RestoreEvent, RestoreOptions, RestoreReport, RestoredOffsets, restore,
 };
 use runtime::ObjectStore;
 use serde_json::json;
@@ -39,11 +40,25 @@ pub(crate) struct RestoreArgs {
     /// offsets, settings, ACLs and users that the other one has deleted.
     #[arg(long)]
     allow_outdated: bool,
+    /// Restore the items of this kind that an interrupted restore has left in doubt, although you
+    /// may have deleted them since. Can be repeated.
+    #[arg(long, value_name = "KIND", value_parser = item_kind())]
+    restore_in_doubt: Vec<ItemKind>,
+    /// Leave out the items of this kind that an interrupted restore has left in doubt, although they
+    /// may never have been restored. Can be repeated.
+    #[arg(long, value_name = "KIND", value_parser = item_kind())]
+    skip_in_doubt: Vec<ItemKind>,
     /// Only print what would be restored.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
     pub(super) common: TierArgs,
+}
+
+fn item_kind() -> impl TypedValueParser<Value = ItemKind> {
+    PossibleValuesParser::new(ItemKind::ALL.map(ItemKind::name)).try_map(|name| {
+        ItemKind::ALL.into_iter().find(|it| it.name() == name).ok_or("no such kind")
+    })
 }
 
 pub(super) async fn run(
@@ -52,12 +67,18 @@ pub(super) async fn run(
     args: &RestoreArgs,
     out: &mut dyn Write,
 ) -> Result<ExitCode, CliError> {
+    if let Some(kind) = args.restore_in_doubt.iter().find(|it| args.skip_in_doubt.contains(it)) {
+        let message = format!("pass either --restore-in-doubt {kind} or --skip-in-doubt {kind}");
+        return Err(CliError::Usage(message));
+    }
     let options = RestoreOptions {
         from_cluster: args.from_cluster.clone(),
         topics: args.topics.clone(),
         replication_factor: args.replication_factor,
         key: args.key_file.as_deref().map(read_backup_key).transpose()?,
         allow_outdated: args.allow_outdated,
+        restore_in_doubt: args.restore_in_doubt.clone(),
+        skip_in_doubt: args.skip_in_doubt.clone(),
         dry_run: args.dry_run,
     };
     let (examining, recovering) = (OnceCell::new(), OnceCell::new());
@@ -86,9 +107,9 @@ pub(super) async fn run(
         RestoreError::Store(error) => {
             CliError::Unfinished(format!("object storage {}: {error}", store.url()))
         }
-        RestoreError::StillRunning(_) | RestoreError::Concurrent(_) => {
-            CliError::Unfinished(error.to_string())
-        }
+        RestoreError::StillRunning(_)
+        | RestoreError::Concurrent(_)
+        | RestoreError::InDoubt { .. } => CliError::Unfinished(error.to_string()),
     })?;
     report.notes.iter().for_each(|note| note!("corelog: {note}"));
     print_partitions(&report.partitions, args.common.json, out)?;

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use metadata::remote::backup::{Backup, OffsetBackup};
 use protocol::TopicPartition;
 
-use super::{Restore, RestoreError, markers};
+use super::in_doubt::is_refused;
+use super::{ItemKind, Restore, RestoreError, markers};
 use crate::tiering::ReadError;
 use crate::{Admin, ClientError, ErrorCode, GroupOffset};
 
@@ -72,8 +73,11 @@ impl Restore<'_> {
             if let Some(done) = done.get(*group) {
                 offsets.retain(|partition, _| !done.contains(&nonce(partition)));
             }
-            !offsets.is_empty() && !self.options.dry_run
+            !offsets.is_empty()
         });
+        // Identifies the offsets of a group in a topic.
+        let item =
+            |group: &str, partition: &TopicPartition| format!("{} {group}", nonce(partition));
         let commit = |it: &&OffsetBackup| {
             let partition = restored[&it.partition];
             // New records get the missing offsets, and the group must not skip them.
@@ -82,11 +86,29 @@ impl Restore<'_> {
             let (topic, partition) = (partition.topic.clone(), it.partition.index.get());
             (GroupOffset { topic, partition, offset }, metadata)
         };
-        let (groups, mut failures) = (Vec::from_iter(groups), Vec::new());
-        let mut unavailable = None;
+        let attempted = self.attempted(ItemKind::Offsets).await?;
+        let find_absent = async |(group, offsets): (&&str, &BTreeMap<_, _>)| {
+            let offsets = offsets.iter().filter(|it| attempted.contains(&item(group, it.0)));
+            let offsets = Vec::from_iter(offsets.map(|it| commit(it.1)));
+            let is_in_doubt = !uncommitted(&self.admin, group, offsets).await?.is_empty();
+            Ok::<_, ClientError>(is_in_doubt.then(|| (*group).to_owned()))
+        };
+        let absent = stream::iter(&groups).map(find_absent).buffered(CONCURRENT_GROUPS);
+        let in_doubt: Vec<_> = absent.try_collect().await?;
+        let in_doubt = BTreeSet::from_iter(in_doubt.into_iter().flatten());
+        let described = in_doubt.iter().map(|it| format!("the offsets of group {it}"));
+        let mut failures = self.skipped(ItemKind::Offsets, described)?;
+        groups.retain(|it, _| {
+            !self.options.dry_run && (failures.is_empty() || !in_doubt.contains(*it))
+        });
+
+        let (groups, mut unavailable) = (Vec::from_iter(groups), None);
         for chunk in groups.chunks(GROUPS_PER_MARKER) {
+            let items = chunk.iter().filter(|_| unavailable.is_none());
+            let items = items.flat_map(|(group, offsets)| offsets.keys().map(|it| item(group, it)));
+            let intent = self.write_intent(ItemKind::Offsets, items).await?;
             let commits = chunk.iter().map(async |(group, offsets)| match &unavailable {
-                Some(error) => Err(ClientError::clone(error)),
+                Some(error) => (Err(ClientError::clone(error)), false),
                 None => {
                     commit_new(&self.admin, group, offsets.values().map(commit).collect()).await
                 }
@@ -94,11 +116,11 @@ impl Restore<'_> {
             let outcomes: Vec<_> =
                 stream::iter(commits).buffered(CONCURRENT_GROUPS).collect().await;
             // Without any coordinator, each further group would only wait for its timeout.
-            if outcomes.iter().all(|it| is_rejected(it, ErrorCode::CoordinatorNotAvailable)) {
-                unavailable = outcomes[0].clone().err();
+            if outcomes.iter().all(|it| is_rejected(&it.0, ErrorCode::CoordinatorNotAvailable)) {
+                unavailable = outcomes[0].0.clone().err();
             }
-            let mut marker = OffsetsMarker::new();
-            for ((group, offsets), outcome) in chunk.iter().zip(outcomes) {
+            let (mut marker, mut refused) = (OffsetsMarker::new(), BTreeSet::new());
+            for ((group, offsets), (outcome, may_have_committed)) in chunk.iter().zip(outcomes) {
                 let advice = match is_rejected(&outcome, ErrorCode::UnknownMemberId) {
                     true => "; stop its consumers and repeat the command",
                     false => "",
@@ -108,6 +130,9 @@ impl Restore<'_> {
                         drop(marker.insert((*group).into(), offsets.keys().map(nonce).collect()));
                     }
                     Err(error) => {
+                        if !may_have_committed {
+                            refused.extend(offsets.keys().map(|it| item(group, it)));
+                        }
                         failures.push(format!("the offsets of group {group}: {error}{advice}"));
                     }
                 }
@@ -115,6 +140,7 @@ impl Restore<'_> {
             if !marker.is_empty() {
                 self.add_marker(&directory, &marker).await?;
             }
+            self.withdraw(intent, &refused).await?;
         }
         self.report.groups -= failures.len();
         self.report.left_out.extend(failures);
@@ -126,18 +152,38 @@ fn is_rejected(outcome: &Result<(), ClientError>, expected: ErrorCode) -> bool {
     matches!(outcome, Err(ClientError::Rejected { code, .. }) if *code == expected)
 }
 
-async fn commit_new(
+/// Returns those of `offsets` for whose partitions the group has no offset.
+async fn uncommitted(
     admin: &Admin,
     group: &str,
     mut offsets: Vec<(GroupOffset, String)>,
-) -> Result<(), ClientError> {
-    let committed = admin.group_offsets(group).await?;
-    let committed: BTreeSet<_> = committed.iter().map(|it| (&it.topic, it.partition)).collect();
-    offsets.retain(|(it, _)| !committed.contains(&(&it.topic, it.partition)));
-    for offsets in offsets.chunks(OFFSETS_PER_REQUEST) {
+) -> Result<Vec<(GroupOffset, String)>, ClientError> {
+    if !offsets.is_empty() {
+        let committed = admin.group_offsets(group).await?;
+        let committed: BTreeSet<_> = committed.iter().map(|it| (&it.topic, it.partition)).collect();
+        offsets.retain(|(it, _)| !committed.contains(&(&it.topic, it.partition)));
+    }
+    Ok(offsets)
+}
+
+/// Returns the outcome, and whether any offset may have been committed.
+async fn commit_new(
+    admin: &Admin,
+    group: &str,
+    offsets: Vec<(GroupOffset, String)>,
+) -> (Result<(), ClientError>, bool) {
+    let offsets = match uncommitted(admin, group, offsets).await {
+        Ok(offsets) => offsets,
+        Err(error) => return (Err(error), false),
+    };
+    for (index, offsets) in offsets.chunks(OFFSETS_PER_REQUEST).enumerate() {
         let (offsets, metadata): (Vec<_>, Vec<_>) =
             offsets.iter().map(|(offset, metadata)| (offset.clone(), metadata.as_str())).unzip();
-        admin.set_group_offsets_with(group, &offsets, &metadata).await?;
+        let outcome = admin.set_group_offsets_with(group, &offsets, &metadata).await;
+        if outcome.is_err() {
+            let may_have_committed = index > 0 || !is_refused(&outcome);
+            return (outcome, may_have_committed);
+        }
     }
-    Ok(())
+    (Ok(()), true)
 }

@@ -2,7 +2,8 @@
 //!
 //! A repeated restore could otherwise not tell what is still to do from what the operator has
 //! deleted since, and would bring back deleted records, offsets and settings. A marker is written
-//! after its step, so that an interrupted restore never skips a step.
+//! after its step, so that an interrupted restore never skips a step. [`super::in_doubt`] covers
+//! the time between the two.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +17,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::topics::FoundTopic;
-use super::{Restore, RestoreError};
+use super::{ItemKind, Restore, RestoreError};
 use crate::tiering::{ObjectReader, ReadError, StoreReader};
 
 /// How many markers are read at a time.
@@ -110,8 +111,9 @@ impl Restore<'_> {
         Ok(self.read_markers(&key(cluster_id, "topics"), select).await?.into_iter().collect())
     }
 
-    /// Removes from `topics` those that this cluster has deleted since an earlier restore, unless
-    /// the operator has named them. Gives the others the names that they have in this cluster.
+    /// Removes from `topics` those that this cluster has or may have deleted since an earlier
+    /// restore, unless the operator has named them. Gives the others the names that they have in
+    /// this cluster.
     pub(super) async fn drop_deleted(
         &mut self,
         topics: &mut Vec<FoundTopic>,
@@ -121,15 +123,27 @@ impl Restore<'_> {
         // A restore that was interrupted right after it created a topic has written no marker. The
         // checkpoints of this cluster's leaders then show that it had the topic.
         let led = newest_of_cluster(&self.own_id, checkpoints);
-        let was_restored = |id| {
-            self.markers.contains_key(&id)
-                || led.contains_key(&id) && self.report.cluster_id != self.own_id
+        let was_restored = |id: &TopicId| {
+            self.markers.contains_key(id)
+                || led.contains_key(id) && self.report.cluster_id != self.own_id
         };
-        let deleted = topics.iter().map(|it| it.backup.id).filter(|id| was_restored(*id));
-        let deleted = BTreeSet::from_iter(deleted.filter(|id| !self.existing.contains_key(id)));
-        let mut kept = BTreeSet::new();
-        if !deleted.is_empty() {
+        let attempted = self.attempted(ItemKind::Topics).await?;
+        let absent = topics.iter().map(|it| it.backup.id).filter(|id| {
+            !self.existing.contains_key(id)
+                && (was_restored(id) || attempted.contains(&id.to_string()))
+        });
+        let (absent, mut kept) = (Vec::from_iter(absent), BTreeSet::new());
+        if !absent.is_empty() {
             kept.extend(self.admin.deleted_topics().await?.into_iter().map(|it| it.id));
+        }
+        let (deleted, in_doubt): (BTreeSet<_>, BTreeSet<_>) =
+            absent.into_iter().partition(|id| was_restored(id) || kept.contains(&id.to_string()));
+        if self.options.topics.is_empty() {
+            let names = topics.iter().filter(|it| in_doubt.contains(&it.backup.id));
+            let names = names.map(|it| format!("topic {}", it.backup.name));
+            let skipped = self.skipped(ItemKind::Topics, names)?;
+            topics.retain(|it| skipped.is_empty() || !in_doubt.contains(&it.backup.id));
+            self.report.left_out.extend(skipped);
         }
         topics.retain_mut(|FoundTopic { backup, .. }| {
             if let Some(name) = self.existing.get(&backup.id) {

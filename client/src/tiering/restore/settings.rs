@@ -14,8 +14,9 @@ use metadata::recovery::generation;
 use metadata::remote::backup::decode_records;
 use metadata::scram::{ScramCredential, SecretBytes};
 
+use super::in_doubt::is_refused;
 use super::source::Source;
-use super::{Restore, RestoreError, markers};
+use super::{ItemKind, Restore, RestoreError, markers};
 use crate::ConfigSource;
 use crate::tiering::{ObjectReader, ReadError};
 
@@ -64,6 +65,22 @@ impl Settings {
                 .push("a setting of a kind that this release does not restore".to_owned()),
         }
     }
+}
+
+/// Identifies a config or a quota: what it applies to, and its key.
+type Name = (String, String);
+
+fn config_names(what: &str, change: &AlterConfigs) -> impl Iterator<Item = Name> {
+    change.operations.iter().map(|it| (what.to_owned(), it.key.clone()))
+}
+
+fn quota_names(quota: &AlterQuotas) -> impl Iterator<Item = Name> {
+    let what = format!("quota {}", serde_json::json!(quota.entity));
+    quota.changes.iter().map(move |it| (what.clone(), it.0.clone()))
+}
+
+fn describe((what, key): &Name) -> String {
+    format!("{key} of {what}")
 }
 
 impl Restore<'_> {
@@ -131,8 +148,9 @@ impl Restore<'_> {
                 .await?;
         }
         if !settings.acls.is_empty() && !self.is_done("ACLs").await? {
+            let before = self.report.left_out.len();
             self.restore_acls(&settings.acls).await?;
-            self.finish("ACLs", true).await?;
+            self.finish("ACLs", self.report.left_out.len() == before).await?;
         }
         Ok(())
     }
@@ -202,10 +220,10 @@ impl Restore<'_> {
     async fn restore_configs(&mut self, settings: &Settings) -> Result<(), RestoreError> {
         let mode = if self.options.dry_run { Mode::Validate } else { Mode::Apply };
         let directory = markers::key(&self.own_id, "settings");
-        let done: Vec<((), Vec<(String, String)>)> =
-            self.read_markers(&directory, |_| Some(())).await?;
+        let done: Vec<((), Vec<Name>)> = self.read_markers(&directory, |_| Some(())).await?;
         let (done, mut added) =
             (BTreeSet::from_iter(done.into_iter().flat_map(|it| it.1)), Vec::new());
+        let mut configs = Vec::new();
         for (resource, operations) in &settings.configs {
             let (target, what) = match resource {
                 Resource::BrokerDefault => {
@@ -232,60 +250,92 @@ impl Restore<'_> {
                 self.report.notes.push(format!("{what} already sets {key}, and keeps its value"));
                 added.push((what.clone(), key));
             }
-            if operations.is_empty() {
-                continue;
+            configs.push((what, AlterConfigs { target, operations, replace: false }));
+        }
+        let mut quotas = settings.quotas.clone();
+        quotas.retain(|it| !quota_names(it).all(|name| done.contains(&name)));
+
+        let names = |configs: &[(String, AlterConfigs)], quotas: &[AlterQuotas]| {
+            let configs = configs.iter().flat_map(|(what, change)| config_names(what, change));
+            Vec::from_iter(configs.chain(quotas.iter().flat_map(quota_names)))
+        };
+        let attempted = self.attempted(ItemKind::Settings).await?;
+        let in_doubt = names(&configs, &quotas);
+        let in_doubt = in_doubt.iter().map(describe).filter(|it| attempted.contains(it));
+        let skipped = self.skipped(ItemKind::Settings, in_doubt)?;
+        if !skipped.is_empty() {
+            let is_new = |name: Name| !attempted.contains(&describe(&name));
+            for (what, change) in &mut configs {
+                change.operations.retain(|it| is_new((what.clone(), it.key.clone())));
             }
-            let change = AlterConfigs { target, operations: operations.clone(), replace: false };
+            quotas.retain(|it| quota_names(it).all(is_new));
+        }
+        self.report.left_out.extend(skipped);
+
+        let all = names(&configs, &quotas);
+        let intent =
+            self.write_intent(ItemKind::Settings, all.iter().chain(&added).map(describe)).await?;
+        let mut refused = BTreeSet::new();
+        for (what, change) in configs.into_iter().filter(|it| !it.1.operations.is_empty()) {
+            let names = Vec::from_iter(config_names(&what, &change));
             let outcome =
                 self.admin.send_restore_command(&Command::AlterConfigs(vec![change], mode)).await;
+            refused.extend(names.iter().filter(|_| is_refused(&outcome)).map(describe));
             if self.succeeded(&format!("the settings of {what}"), outcome)? {
-                self.report.settings += operations.len();
-                added.extend(operations.into_iter().map(|it| (what.clone(), it.key)));
+                self.report.settings += names.len();
+                added.extend(names);
             }
         }
         // One request may name an entity only once.
-        let mut quotas: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        let name = |quota: &AlterQuotas, key: &String| {
-            (format!("quota {}", serde_json::json!(quota.entity)), key.clone())
-        };
-        for quota in &settings.quotas {
-            for change in quota.changes.iter().filter(|it| !done.contains(&name(quota, &it.0))) {
-                quotas.entry(&quota.entity).or_default().push(change.clone());
-            }
+        let mut by_entity: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for AlterQuotas { entity, changes } in quotas {
+            by_entity.entry(entity).or_default().extend(changes);
         }
-        let quotas = quotas
-            .into_iter()
-            .map(|(entity, changes)| AlterQuotas { entity: entity.clone(), changes });
+        let quotas = by_entity.into_iter().map(|(entity, changes)| AlterQuotas { entity, changes });
         for quotas in quotas.collect::<Vec<_>>().chunks(ITEMS_PER_REQUEST) {
+            let names = names(&[], quotas);
             let outcome =
                 self.admin.send_restore_command(&Command::AlterQuotas(quotas.to_vec(), mode)).await;
+            refused.extend(names.iter().filter(|_| is_refused(&outcome)).map(describe));
             if self.succeeded("some quotas", outcome)? {
-                self.report.quotas += quotas.iter().map(|it| it.changes.len()).sum::<usize>();
-                for quota in quotas {
-                    added.extend(quota.changes.iter().map(|it| name(quota, &it.0)));
-                }
+                self.report.quotas += names.len();
+                added.extend(names);
             }
         }
         if !added.is_empty() {
             self.add_marker(&directory, &added).await?;
         }
-        Ok(())
+        Ok(self.withdraw(intent, &refused).await?)
     }
 
-    /// Fails instead of leaving ACLs out, because the topics would then be open to everyone.
+    /// Fails instead of leaving out ACLs that the operator has not asked to skip, because the topics
+    /// could then be open to everyone.
     async fn restore_acls(&mut self, acls: &[Acl]) -> Result<(), RestoreError> {
-        // Tests the permission, and whether the cluster has an authorizer, also in a dry run.
-        let probe = self.admin.list_acls(&metadata::acl::AclFilter::default()).await;
-        probe.map_err(|error| {
+        // Also tests the permission, and whether the cluster has an authorizer, in a dry run.
+        let existing = self.admin.list_acls(&metadata::acl::AclFilter::default()).await;
+        let existing = existing.map_err(|error| {
             RestoreError::Options(format!(
                 "the lost cluster had ACLs, which cannot be restored: {error}. Enable authorization \
                  and run the command as a super user, or restore single topics with --topic"
             ))
         })?;
-        for acls in acls.chunks(ITEMS_PER_REQUEST).filter(|_| !self.options.dry_run) {
-            self.admin.create_acls(acls).await?;
-        }
+        let (existing, attempted) =
+            (BTreeSet::from_iter(existing), self.attempted(ItemKind::Acls).await?);
+        let is_in_doubt = |it: &Acl| !existing.contains(it) && attempted.contains(&it.to_string());
+        let in_doubt = acls.iter().filter(|it| is_in_doubt(it)).map(|it| format!("ACL {it}"));
+        let skipped = self.skipped(ItemKind::Acls, in_doubt)?;
+        let mut acls = acls.to_vec();
+        acls.retain(|it| skipped.is_empty() || !is_in_doubt(it));
+        self.report.left_out.extend(skipped);
         self.report.acls = acls.len();
+        for acls in acls.chunks(ITEMS_PER_REQUEST).filter(|_| !self.options.dry_run) {
+            self.write_intent(ItemKind::Acls, acls.iter().map(Acl::to_string)).await?;
+            // Sending an existing ACL again could undo a revocation since the listing.
+            let new = Vec::from_iter(acls.iter().filter(|it| !existing.contains(it)).cloned());
+            if !new.is_empty() {
+                self.admin.create_acls(&new).await?;
+            }
+        }
         Ok(())
     }
 
@@ -296,18 +346,29 @@ impl Restore<'_> {
         }
         let before = self.report.left_out.len();
         let existing = self.admin.list_users().await?;
-        let users: BTreeSet<String> = credentials.iter().map(|it| it.0.clone()).collect();
+        let mut users: BTreeSet<String> = credentials.iter().map(|it| it.0.clone()).collect();
+        let mut in_doubt = self.attempted(ItemKind::Users).await?;
+        in_doubt.retain(|it| users.contains(it) && !existing.contains_key(it));
+        let skipped =
+            self.skipped(ItemKind::Users, in_doubt.iter().map(|it| format!("user {it}")))?;
+        users.retain(|it| skipped.is_empty() || !in_doubt.contains(it));
+        self.report.left_out.extend(skipped);
         let kept = users.iter().filter(|it| existing.contains_key(*it));
         self.report.notes.extend(kept.map(|it| format!("user {it} exists and keeps its password")));
-        credentials.retain(|it| !existing.contains_key(&it.0));
+        credentials.retain(|it| users.contains(&it.0) && !existing.contains_key(&it.0));
         self.report.users = users.len();
+        let (intent, mut refused) =
+            (self.write_intent(ItemKind::Users, users).await?, BTreeSet::new());
         for upsertions in credentials.chunks(ITEMS_PER_REQUEST).filter(|_| !self.options.dry_run) {
             // The broker chooses the decoy key.
             let (deletions, decoy_key) = (Vec::new(), SecretBytes(Vec::new()));
             let alter = AlterScram { deletions, upsertions: upsertions.to_vec(), decoy_key };
             let outcome = self.admin.send_restore_command(&Command::AlterScram(alter)).await;
+            refused
+                .extend(upsertions.iter().filter(|_| is_refused(&outcome)).map(|it| it.0.clone()));
             self.succeeded("some users", outcome)?;
         }
+        self.withdraw(intent, &refused).await?;
         self.finish("users", self.report.left_out.len() == before).await
     }
 }

@@ -28,7 +28,7 @@ impl Schedule {
     }
 
     async fn repeat(&self, options: &RestoreOptions) -> RestoreReport {
-        self.restore_into(&self.site, options).await.unwrap()
+        self.restore_with(options).await.unwrap()
     }
 
     async fn committed(&self) -> Vec<i64> {
@@ -158,6 +158,36 @@ fn a_deleted_topic_stays_deleted_if_the_restore_was_interrupted_before_its_marke
         let report = it.repeat(&options).await;
         assert!(report.left_out.iter().any(|it| it.contains("no longer has it")), "{report:?}");
         assert!(admin.list_topics().await.unwrap().iter().all(|it| it.name != COMPACTED));
+    });
+}
+
+#[test]
+fn what_an_interrupted_restore_has_left_in_doubt_is_restored_only_on_request() {
+    run_on(true, async |it| {
+        for item in Item::ALL {
+            it.create(item).await;
+        }
+        let key = Some(interruptions::backup_key());
+        let options = RestoreOptions { key, allow_outdated: true, ..it.prepare(5).await };
+        let kinds = [ItemKind::Settings].into_iter().chain(ItemKind::ALL);
+        for (item, kind) in Item::ALL.into_iter().zip(kinds) {
+            it.start_empty_cluster().await;
+            assert_eq!(it.interrupt(item, &options).await, Some(Some(kind)), "{item:?}");
+
+            // Neither the earlier decision nor one about other kinds applies.
+            let others = Vec::from_iter(ItemKind::ALL.into_iter().filter(|it| *it != kind));
+            let refused = RestoreOptions { restore_in_doubt: others, ..options.clone() };
+            let refused = it.restore_with(&refused).await.unwrap_err().to_string();
+            assert!(refused.ends_with(&format!("--skip-in-doubt {kind}")), "{refused}");
+
+            let asked = RestoreOptions { restore_in_doubt: vec![kind], ..options.clone() };
+            assert_eq!(it.repeat(&asked).await.left_out, [""; 0], "{item:?}");
+            assert_eq!(it.repeat(&options).await.left_out, [""; 0], "{item:?}");
+            let admin = it.site.admin().await;
+            for other in Item::ALL {
+                assert!(it.has(&admin, other).await, "{other:?} is missing after {item:?}");
+            }
+        }
     });
 }
 
