@@ -111,7 +111,8 @@ impl Writer {
                 Err(ReadError::Missing(_) | ReadError::Corrupt(..)) => Vec::new(),
                 Err(error) => return Err(error.into()),
             };
-            self.groups = Some(stored.into_iter().map(seen).collect());
+            let stored = stored.into_iter().filter(|it| it.omitted().is_none());
+            self.groups = Some(stored.map(seen).collect());
         }
         let groups = self.groups.get_or_insert_default();
         if let Some(current) = current {
@@ -170,13 +171,22 @@ impl Writer {
             let bytes = backup.encode();
             let digest = crc32c(&bytes[..bytes.len() - size_of::<u32>()]);
             (written.map(|it| it.0) != Some(digest)).then(|| {
-                let bytes = Backup { taken_ms, metadata_version: version, ..backup }.encode();
-                let is_readable =
-                    bytes.len() as u64 <= BACKUP_BYTES_MAX && Backup::decode(&bytes).is_ok();
-                (digest, is_readable.then_some(bytes))
+                let readable = |backup: &Backup| {
+                    let fits = |it: &Vec<u8>| it.len() as u64 <= BACKUP_BYTES_MAX;
+                    Some(backup.encode()).filter(|it| fits(it) && Backup::decode(it).is_ok())
+                };
+                let mut backup = Backup { taken_ms, metadata_version: version, ..backup };
+                let mut omitted = 0;
+                let bytes = readable(&backup).or_else(|| {
+                    omitted = backup.shrink(BACKUP_BYTES_MAX as usize, BACKUP_GROUPS_MAX);
+                    readable(&backup)
+                });
+                (digest, bytes, omitted)
             })
         };
-        let Some((digest, bytes)) = shard.world.blocking(encode).await? else { return Ok(()) };
+        let Some((digest, bytes, omitted)) = shard.world.blocking(encode).await? else {
+            return Ok(());
+        };
         let bytes = bytes.ok_or(TieringError::TooLarge("backup"))?;
         if bytes.len() as u64 > BACKUP_BYTES_MAX / 5 * 4 || group_count > BACKUP_GROUPS_MAX / 5 * 4
         {
@@ -193,7 +203,7 @@ impl Writer {
         shard.tiering.put_now(&key, vec![bytes.into()]).await?;
         self.written = Some((digest, now));
         shard.tiering.has_backup.set(true);
-        Ok(())
+        if omitted > 0 { Err(TieringError::GroupsOmitted(omitted)) } else { Ok(()) }
     }
 
     fn settings(&mut self, shard: &Shard, image: &Image) -> Result<SettingsBackup, TieringError> {

@@ -20,6 +20,8 @@ pub(super) enum TieringError {
     Access(StoreProblem),
     #[error("a {0} would be too large to be read")]
     TooLarge(&'static str),
+    #[error("the {0} largest groups do not fit into the backup, which has all else; delete groups")]
+    GroupsOmitted(usize),
     #[error("compaction overtook the snapshot; raise the topic's delete.retention.ms")]
     Overtaken,
     #[error("cannot load the snapshot: {0}")]

@@ -3,6 +3,7 @@
 //! The settings and ACLs come before the topics, so that no record is ever readable without them,
 //! and the users come last, so that no client is admitted before its group has its offsets.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
@@ -130,7 +131,7 @@ pub enum RestoreError {
     /// them since. The options do not say what to do with them.
     #[error(
         "an earlier restore began to restore the following. Either it did not get to them, or they \
-         have been deleted or changed since:\n  {}\nTo restore them, repeat the command with \
+         have been deleted, changed or lost since:\n  {}\nTo restore them, repeat the command with \
          --restore-in-doubt {kind}. To go on without them, pass --skip-in-doubt {kind}",
         items.join("\n  ")
     )]
@@ -166,6 +167,8 @@ struct Restore<'a> {
     existing: BTreeMap<TopicId, String>,
     /// The new cluster's markers for the selected topics.
     markers: BTreeMap<TopicId, markers::TopicMarker>,
+    /// When this restore last began to change the new cluster, in Unix milliseconds.
+    changed_ms: Cell<Option<i64>>,
     report: RestoreReport,
 }
 
@@ -185,8 +188,9 @@ pub async fn restore(
         let message = "the new cluster uses an older format level; run 'corelog cluster finalize'";
         return Err(RestoreError::Options(message.to_owned()));
     }
-    let (existing, markers, report) = Default::default();
-    let mut this = Restore { admin, store, options, on_event, own_id, existing, markers, report };
+    let (existing, markers, changed_ms, report) = Default::default();
+    let mut this =
+        Restore { admin, store, options, on_event, own_id, existing, markers, changed_ms, report };
     let (mut source, mut settings, mut topics) = this.survey().await?;
     this.check_same_store().await?;
     let (rivals, has_waited) = this.until_stopped(&source, &topics).await?;
@@ -194,10 +198,10 @@ pub async fn restore(
         // The lost cluster may have stopped only during the first reads.
         (source, settings, topics) = this.survey().await?;
     }
-    if !topics.is_empty() && !options.dry_run {
+    if (!topics.is_empty() || settings.grants_access()) && !options.dry_run {
         this.announce(&topics, &rivals).await?;
         this.take_over(&rivals).await?;
-        this.mark_time().await?;
+        this.mark_full_restore(source::BEGUN).await?;
         this.copy_checkpoints(&topics).await?;
     }
     let planned = this.plan_topics(&source, topics).await?;
@@ -211,6 +215,7 @@ pub async fn restore(
     this.restore_groups(&source.backups, &ends).await?;
     this.restore_users(settings).await?;
     this.mark_time().await?;
+    this.mark_full_restore(source::FINISHED).await?;
     Ok(this.report)
 }
 
@@ -282,13 +287,13 @@ impl Restore<'_> {
         while !planned.is_empty() {
             let chunk = Vec::from_iter(planned.drain(..planned.len().min(TOPICS_PER_INTENT)));
             let ids = chunk.iter().map(|it| it.restored.id);
-            let new = ids.filter(|id| !self.markers.contains_key(id)).map(|id| id.to_string());
+            let new = ids.filter(|id| !self.existing.contains_key(id)).map(|id| id.to_string());
             let intent = self.write_intent(ItemKind::Topics, new).await?;
             let mut refused = BTreeSet::new();
             for topic in chunk {
                 self.create_topic(topic, &mut ends, &mut refused).await?;
             }
-            self.withdraw(intent, &refused).await?;
+            self.finish_intent(intent, &refused).await?;
         }
         Ok(ends)
     }
@@ -304,6 +309,10 @@ impl Restore<'_> {
         let has_succeeded = if self.options.dry_run {
             self.is_valid(restored).await?
         } else {
+            // With its earlier nonce, the groups' offsets in a deleted topic would count as restored.
+            if self.markers.contains_key(&id) && !self.existing.contains_key(&id) {
+                self.mark_created(id, offsets.iter().map(|it| it.offsets.end).collect()).await?;
+            }
             let outcome = self.admin.restore_tiered_topic(restored).await;
             refused.extend(in_doubt::is_refused(&outcome).then(|| id.to_string()));
             self.topic_succeeded(&name, outcome)?

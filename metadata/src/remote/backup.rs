@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::ops::Range;
 
-use protocol::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
+use protocol::{BrokerId, LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
 
 use super::objects::{open_versions, seal_with};
 use super::{RemoteSegment, segments_from};
@@ -19,6 +19,9 @@ pub const BACKUP_BYTES_MAX: u64 = 512 << 20;
 
 /// The maximum number of groups in a backup.
 pub const BACKUP_GROUPS_MAX: usize = crate::fields::ITEMS_MAX;
+
+/// How many share groups a backup that is too large still names.
+const SHARE_GROUPS_KEPT: usize = 1_000;
 
 const BACKUP_MAGIC: [u8; 8] = *b"CORELOGB";
 
@@ -175,7 +178,47 @@ encoded! {
     GroupBackup { id, offsets }
 }
 
+impl GroupBackup {
+    /// If this is not a group but the entry that [`Backup::shrink`] adds, returns the number of
+    /// groups that it has removed.
+    pub fn omitted(&self) -> Option<i64> {
+        self.offsets.first().filter(|it| it.partition.topic == TopicId::ZERO).map(|it| it.offset)
+    }
+
+    fn encoded_bytes(&self) -> usize {
+        let mut out = Vec::new();
+        self.put(&mut out);
+        self.offsets.iter().for_each(|it| it.metadata.put(&mut out));
+        out.len()
+    }
+}
+
 impl Backup {
+    /// Removes the largest groups until the object has at most `bytes_max` bytes and `groups_max`
+    /// groups, and returns their number. Any consumer can add offsets, and must not be able to keep
+    /// a revoked ACL or user in the store that way. The object stays too large if its topics and
+    /// settings are.
+    pub fn shrink(&mut self, bytes_max: usize, groups_max: usize) -> usize {
+        let mut groups = std::mem::take(&mut self.groups);
+        self.settings.iter_mut().for_each(|it| it.share_groups.truncate(SHARE_GROUPS_KEPT));
+        // An offset in no topic, which older releases ignore, holds the number.
+        let partition = TopicPartition { topic: TopicId::ZERO, index: PartitionIndex::ZERO };
+        let count = OffsetBackup { partition, offset: 0, commit_ms: 0, metadata: String::new() };
+        let mut entry = GroupBackup { id: String::new(), offsets: vec![count] };
+        let (mut bytes, all) = (self.encode().len() + entry.encoded_bytes(), groups.len());
+        groups.sort_by_cached_key(GroupBackup::encoded_bytes);
+        groups.truncate(groups_max.saturating_sub(1));
+        groups.retain(|it| {
+            bytes += it.encoded_bytes();
+            bytes <= bytes_max
+        });
+        let omitted = all - groups.len();
+        entry.offsets[0].offset = omitted as i64;
+        groups.extend((omitted > 0).then_some(entry));
+        self.groups = groups;
+        omitted
+    }
+
     /// Returns the object's bytes.
     pub fn encode(&self) -> Vec<u8> {
         seal_with(BACKUP_MAGIC, 1 + u32::from(self.settings.is_some()), |out| {
@@ -254,4 +297,46 @@ pub fn missing_offsets(segments: &[RemoteSegment], range: Range<i64>) -> Vec<Ran
     missing.push(at..range.end);
     missing.retain(|it| !it.is_empty());
     missing
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_that_is_too_large_keeps_its_settings_and_its_smallest_groups() {
+        let partition = TopicPartition {
+            topic: "AQAAAAAAAAAAAAAAAAAAAA".parse().unwrap(),
+            index: PartitionIndex::ZERO,
+        };
+        let group = |bytes: usize| {
+            let metadata = "x".repeat(bytes);
+            let offset = OffsetBackup { partition, offset: 1, commit_ms: 1, metadata };
+            GroupBackup { id: bytes.to_string(), offsets: vec![offset] }
+        };
+        let whole = Backup {
+            taken_ms: 1,
+            interval_ms: 1,
+            metadata_version: 1,
+            broker: BrokerId::new(1).unwrap(),
+            brokers: Vec::new(),
+            topics: Vec::new(),
+            high_watermarks: Vec::new(),
+            groups: [300, 100, 400, 200].map(group).into(),
+            settings: Some(SettingsBackup { records: vec![1; 50], ..SettingsBackup::default() }),
+        };
+        let bytes = whole.encode().len();
+        for (bytes_max, groups_max, kept) in
+            [(bytes - 1, 9, 3), (bytes - 500, 9, 2), (bytes, 2, 1), (200, 9, 0)]
+        {
+            let mut backup = whole.clone();
+            assert_eq!(backup.shrink(bytes_max, groups_max), 4 - kept);
+            assert!(backup.encode().len() <= bytes_max);
+            let read = Backup::decode(&backup.encode()).unwrap();
+            assert_eq!(read.settings, whole.settings);
+            assert_eq!(read.groups[..kept], [100, 200, 300].map(group)[..kept]);
+            let omitted = read.groups.iter().filter_map(GroupBackup::omitted);
+            assert_eq!(Vec::from_iter(omitted), [4 - kept as i64]);
+        }
+    }
 }

@@ -17,9 +17,9 @@ use super::{Schedule, TIERED, changes, new_topic};
 use crate::health::eventually;
 
 /// The name of the topic, the group and the user.
-const NAME: &str = "revocable";
+pub(super) const NAME: &str = "revocable";
 const CONFIG: &str = "log.cleaner.min.compaction.lag.ms";
-const QUOTA: &str = "producer_byte_rate";
+pub(super) const QUOTA: &str = "producer_byte_rate";
 /// Long enough for a request to be applied and for the brokers to learn of it.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -38,7 +38,7 @@ pub(super) fn backup_key() -> BackupKey {
     BackupKey::new(Secret::new("k".repeat(32))).expect("it is long enough")
 }
 
-fn entity() -> QuotaEntity {
+pub(super) fn entity() -> QuotaEntity {
     QuotaEntity { user: Some(EntityName::Exactly(NAME.into())), ..QuotaEntity::default() }
 }
 
@@ -66,7 +66,7 @@ impl Item {
         }
     }
 
-    async fn delete(self, admin: &Admin) -> Result<(), ClientError> {
+    pub(super) async fn delete(self, admin: &Admin) -> Result<(), ClientError> {
         match self {
             Self::Config => {
                 admin.alter_cluster_configs(None, &[ConfigChange::Reset(CONFIG.into())]).await
@@ -118,6 +118,18 @@ impl Schedule {
         restore(&cluster, &store, options, &|_| {}).await
     }
 
+    /// Restores until the cluster has `item`. Returns false if the restore ends without it.
+    pub(super) async fn restore_until(&self, item: Item, options: &RestoreOptions) -> bool {
+        let (admin, mut restore) = (self.site.admin().await, pin!(self.restore_with(options)));
+        while !self.has(&admin, item).await {
+            if poll_once(&mut restore).await.is_some() {
+                return false;
+            }
+            self.world.sleep(PAUSE).await;
+        }
+        true
+    }
+
     /// Restores until the cluster has `item`, deletes it, and checks that it stays deleted. Returns
     /// `None` if the restore ended without it, and otherwise the kind that was in doubt, if any.
     pub(super) async fn interrupt(
@@ -125,16 +137,10 @@ impl Schedule {
         item: Item,
         options: &RestoreOptions,
     ) -> Option<Option<ItemKind>> {
-        let admin = self.site.admin().await;
-        {
-            let mut restore = pin!(self.restore_with(options));
-            while !self.has(&admin, item).await {
-                if poll_once(&mut restore).await.is_some() {
-                    return None;
-                }
-                self.world.sleep(PAUSE).await;
-            }
+        if !self.restore_until(item, options).await {
+            return None;
         }
+        let admin = self.site.admin().await;
         let delete = async || match item.exists(&admin).await? {
             true => item.delete(&admin).await,
             false => Ok(()),

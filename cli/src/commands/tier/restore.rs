@@ -20,6 +20,7 @@ use crate::support::error::CliError;
 use crate::support::object_storage::read_backup_key;
 use crate::support::print::{new_table, note, print_line};
 use crate::support::progress::Progress;
+use crate::support::reports::printable;
 
 /// Arguments of `corelog tier restore`.
 #[derive(Debug, Args)]
@@ -104,14 +105,18 @@ pub(super) async fn run(
     let report = restored.map_err(|error| match error {
         RestoreError::Options(message) => CliError::Usage(message),
         RestoreError::Cluster(error) => error.into(),
+        RestoreError::InDoubt { kind, items } => {
+            let items = items.iter().map(|it| printable(it)).collect();
+            CliError::Unfinished(RestoreError::InDoubt { kind, items }.to_string())
+        }
         RestoreError::Store(error) => {
             CliError::Unfinished(format!("object storage {}: {error}", store.url()))
         }
-        RestoreError::StillRunning(_)
-        | RestoreError::Concurrent(_)
-        | RestoreError::InDoubt { .. } => CliError::Unfinished(error.to_string()),
+        RestoreError::StillRunning(_) | RestoreError::Concurrent(_) => {
+            CliError::Unfinished(error.to_string())
+        }
     })?;
-    report.notes.iter().for_each(|note| note!("corelog: {note}"));
+    report.notes.iter().for_each(|note| note!("corelog: {}", printable(note)));
     print_partitions(&report.partitions, args.common.json, out)?;
     print_line(out, &summary(&report, args))?;
     Ok(ExitCode::from(u8::from(!report.left_out.is_empty())))
@@ -144,7 +149,7 @@ fn summary(report: &RestoreReport, args: &RestoreArgs) -> String {
         "The backup is from {taken}, and the cluster was last active at {active}.\n\
          Later records that were not uploaded are missing too."
     ));
-    lines.extend(left_out.iter().map(|it| format!("left out: {it}")));
+    lines.extend(left_out.iter().map(|it| format!("left out: {}", printable(it))));
     lines.join("\n")
 }
 

@@ -60,6 +60,11 @@ impl Restore<'_> {
             self.report.partitions.iter().map(|it| (it.partition, it)).collect();
         let mut groups: BTreeMap<&str, BTreeMap<TopicPartition, &OffsetBackup>> = BTreeMap::new();
         for group in backups.iter().flat_map(|it| &it.groups) {
+            self.report.left_out.extend(group.omitted().map(|count| {
+                format!(
+                    "the offsets of {count} groups, which did not fit into their broker's backup"
+                )
+            }));
             for offset in group.offsets.iter().filter(|it| restored.contains_key(&it.partition)) {
                 let known = groups.entry(&group.id).or_default().entry(offset.partition);
                 let known = known.or_insert(offset);
@@ -140,7 +145,7 @@ impl Restore<'_> {
             if !marker.is_empty() {
                 self.add_marker(&directory, &marker).await?;
             }
-            self.withdraw(intent, &refused).await?;
+            self.finish_intent(intent, &refused).await?;
         }
         self.report.groups -= failures.len();
         self.report.left_out.extend(failures);

@@ -11,6 +11,9 @@ use super::{Restore, RestoreError, markers};
 use crate::tiering::ReadError;
 use crate::{ClientError, ErrorCode};
 
+/// How many items one marker lists. Clients choose the names, which may be long.
+const ITEMS_PER_MARKER: usize = 1_000;
+
 /// A kind of item that a restore creates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ItemKind {
@@ -51,9 +54,10 @@ impl fmt::Display for ItemKind {
 
 /// The stored list of the items that this restore is about to create.
 pub(super) struct Intent {
-    /// `None` if the list is empty, and so was not written.
-    key: Option<String>,
-    items: BTreeSet<String>,
+    /// The key and the items of each marker.
+    markers: Vec<(String, BTreeSet<String>)>,
+    /// When it was written, in Unix milliseconds.
+    written_ms: i64,
 }
 
 /// Whether the cluster has certainly not applied a request. After a timeout it may have.
@@ -74,32 +78,38 @@ impl Restore<'_> {
         Ok(lists.into_iter().flat_map(|it| it.1).collect())
     }
 
-    /// Must return before the first request for one of `items` is sent. They include the items that
-    /// the cluster already has, because deleting one of those must not bring back the backup's.
+    /// Must return before the first request for one of `items` is sent. Items that the cluster
+    /// already has need an intent too, because deleting one must not bring back the backup's.
     pub(super) async fn write_intent(
         &self,
         kind: ItemKind,
         items: impl IntoIterator<Item = String>,
     ) -> Result<Intent, ReadError> {
-        let items = BTreeSet::from_iter(items);
-        let key = match items.is_empty() {
-            true => None,
-            false => Some(self.add_marker(&self.intents_directory(kind), &items).await?),
-        };
-        Ok(Intent { key, items })
+        let (items, mut markers) = (Vec::from_iter(BTreeSet::from_iter(items)), Vec::new());
+        for items in items.chunks(ITEMS_PER_MARKER) {
+            let key = self.add_marker(&self.intents_directory(kind), &items).await?;
+            markers.push((key, items.iter().cloned().collect()));
+        }
+        Ok(Intent { markers, written_ms: self.store.world.wall_ms() })
     }
 
     /// Removes the items that were certainly not created, so that the next restore tries them again
-    /// without asking.
-    pub(super) async fn withdraw(
+    /// without asking. Notes the time if any item was created.
+    pub(super) async fn finish_intent(
         &self,
-        Intent { key, items }: Intent,
+        intent: Intent,
         refused: &BTreeSet<String>,
     ) -> Result<(), ReadError> {
-        match key.filter(|_| !items.is_disjoint(refused)) {
-            Some(key) => self.write_marker(&key, &(&items - refused)).await,
-            None => Ok(()),
+        for (key, items) in intent.markers {
+            let rest = &items - refused;
+            if !rest.is_empty() {
+                self.changed_ms.set(Some(intent.written_ms));
+            }
+            if rest.len() < items.len() {
+                self.write_marker(&key, &rest).await?;
+            }
         }
+        Ok(())
     }
 
     /// Applies the operator's decision to the items in doubt, which are given as text for the

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use inspect::cluster::ClusterQuery;
-use metadata::acl::Acl;
+use metadata::acl::{Acl, Permission};
 use metadata::control::{
     AlterConfigs, AlterQuotas, AlterScram, Command, ConfigOperation, ConfigTarget, Mode,
     OperationKind,
 };
+use metadata::quota::QuotaEntity;
 use metadata::record::{Record, Resource};
 use metadata::recovery::generation;
 use metadata::remote::backup::decode_records;
@@ -17,8 +18,8 @@ use metadata::scram::{ScramCredential, SecretBytes};
 use super::in_doubt::is_refused;
 use super::source::Source;
 use super::{ItemKind, Restore, RestoreError, markers};
-use crate::ConfigSource;
 use crate::tiering::{ObjectReader, ReadError};
+use crate::{ClientError, ConfigSource};
 
 /// How many ACLs, quotas or users are sent in one request.
 const ITEMS_PER_REQUEST: usize = 500;
@@ -37,9 +38,16 @@ pub(super) struct Settings {
     left_out: Vec<String>,
     /// Whether the backup has secrets that another run, with the key, could restore.
     needs_key: bool,
+    /// Whether the backup has credentials, which this run may lack the key for.
+    has_users: bool,
 }
 
 impl Settings {
+    /// Whether restoring these a second time could undo a revocation.
+    pub(super) fn grants_access(&self) -> bool {
+        !self.acls.is_empty() || !self.credentials.is_empty()
+    }
+
     fn add(&mut self, record: Record) {
         match record {
             // The cordon was about the lost broker's disk.
@@ -50,11 +58,8 @@ impl Settings {
                 self.configs.entry(resource).or_default().push(operation);
             }
             Record::QuotaChanged { entity, key, value } => {
-                let names = entity
-                    .names()
-                    .map(|(kind, it)| (kind.to_owned(), it.name().map(str::to_owned)));
                 let changes = vec![(key.name().to_owned(), value)];
-                self.quotas.push(AlterQuotas { entity: names.collect(), changes });
+                self.quotas.push(AlterQuotas { entity: entity_names(&entity), changes });
             }
             Record::AclAdded(acl) => self.acls.push(acl),
             Record::ScramSet { user, mechanism, credential } => {
@@ -67,6 +72,15 @@ impl Settings {
     }
 }
 
+/// How far earlier runs have got with a step.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Progress {
+    Unfinished,
+    /// It was finished before a quorum recovery of the new cluster, which may have undone it.
+    PerhapsUndone,
+    Done,
+}
+
 /// Identifies a config or a quota: what it applies to, and its key.
 type Name = (String, String);
 
@@ -74,8 +88,16 @@ fn config_names(what: &str, change: &AlterConfigs) -> impl Iterator<Item = Name>
     change.operations.iter().map(|it| (what.to_owned(), it.key.clone()))
 }
 
+fn entity_names(entity: &QuotaEntity) -> Vec<(String, Option<String>)> {
+    entity.names().map(|(kind, it)| (kind.to_owned(), it.name().map(str::to_owned))).collect()
+}
+
+fn describe_entity(names: &[(String, Option<String>)]) -> String {
+    format!("quota {}", serde_json::json!(names))
+}
+
 fn quota_names(quota: &AlterQuotas) -> impl Iterator<Item = Name> {
-    let what = format!("quota {}", serde_json::json!(quota.entity));
+    let what = describe_entity(&quota.entity);
     quota.changes.iter().map(move |it| (what.clone(), it.0.clone()))
 }
 
@@ -106,6 +128,8 @@ impl Restore<'_> {
         let corrupt = |error| RestoreError::Options(format!("the backup cannot be used: {error}"));
         let mut records = decode_records(&newest.records).map_err(corrupt)?;
         let secrets = newest.secret_names.join(", ");
+        settings.has_users =
+            is_authenticated && newest.secret_names.iter().any(|it| it.starts_with("user "));
         match &self.options.key {
             _ if newest.encrypted.is_empty() && secrets.is_empty() => {}
             _ if newest.encrypted.is_empty() => {
@@ -140,14 +164,23 @@ impl Restore<'_> {
         settings: &Settings,
     ) -> Result<(), RestoreError> {
         self.report.left_out.extend(settings.left_out.iter().cloned());
+        if settings.has_users {
+            // The users come last, or in a later run with the key. If the operator deletes one of
+            // this cluster's own before that, it must not return with the lost cluster's password.
+            let attempted = self.attempted(ItemKind::Users).await?;
+            let own = self.admin.list_users().await?.into_keys();
+            self.write_intent(ItemKind::Users, own.filter(|it| !attempted.contains(it))).await?;
+        }
         let before = self.report.left_out.len();
-        let has_configs = !settings.configs.is_empty() || !settings.quotas.is_empty();
-        if has_configs && !self.is_done("settings").await? {
-            self.restore_configs(settings).await?;
+        if (!settings.configs.is_empty() || !settings.quotas.is_empty())
+            && let progress = self.progress("settings").await?
+            && progress != Progress::Done
+        {
+            self.restore_configs(settings, progress).await?;
             self.finish("settings", self.report.left_out.len() == before && !settings.needs_key)
                 .await?;
         }
-        if !settings.acls.is_empty() && !self.is_done("ACLs").await? {
+        if !settings.acls.is_empty() && self.progress("ACLs").await? != Progress::Done {
             let before = self.report.left_out.len();
             self.restore_acls(&settings.acls).await?;
             self.finish("ACLs", self.report.left_out.len() == before).await?;
@@ -166,24 +199,20 @@ impl Restore<'_> {
         Ok(reports.into_iter().filter_map(|it| Some(generation(it.1.ok()?.metadata_offset))).max())
     }
 
-    /// Whether an earlier run has finished a step. Repeating it would undo what the operator has
-    /// changed since, and give back access that was revoked.
-    async fn is_done(&mut self, step: &str) -> Result<bool, RestoreError> {
+    /// Repeating a finished step would undo what the operator has changed since, and give back
+    /// access that was revoked.
+    async fn progress(&mut self, step: &str) -> Result<Progress, RestoreError> {
         // The markers of an older release have no generation.
         let decode = |bytes: &[u8]| Ok(markers::decode::<Option<u32>>(bytes).ok().flatten());
         let then = match self.store.read(&self.marker(step), STEP_MARKER_BYTES_MAX, decode).await {
-            Err(ReadError::Missing(_)) => return Ok(false),
+            Err(ReadError::Missing(_)) => return Ok(Progress::Unfinished),
             read => read?,
         };
-        match then.zip(self.generation().await?) {
-            Some((then, now)) if then != now => self.report.left_out.push(format!(
-                "the {step} were restored before a quorum recovery, which may have undone that; if \
-                 it has, delete {} from the store and repeat the command",
-                markers::key(&self.own_id, "")
-            )),
-            _ => self.report.notes.push(format!("the {step} are already restored")),
+        if then.zip(self.generation().await?).is_some_and(|(then, now)| then != now) {
+            return Ok(Progress::PerhapsUndone);
         }
-        Ok(true)
+        self.report.notes.push(format!("the {step} are already restored"));
+        Ok(Progress::Done)
     }
 
     async fn finish(&self, step: &str, is_complete: bool) -> Result<(), RestoreError> {
@@ -193,19 +222,17 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// The names of the new cluster's dynamic settings for all brokers, or for one broker.
-    async fn dynamic_settings(
-        &self,
-        resource: &Resource,
-    ) -> Result<BTreeSet<String>, RestoreError> {
+    /// The names of the new cluster's dynamic settings for all brokers, a broker or a group.
+    async fn dynamic_settings(&self, resource: &Resource) -> Result<BTreeSet<String>, ClientError> {
         let (entries, source) = match resource {
             Resource::BrokerDefault => {
                 (self.admin.describe_cluster_configs(None).await?, ConfigSource::Cluster)
             }
-            // The request fails if the new cluster has no broker with this id.
             Resource::Broker(id) => {
-                let entries = self.admin.describe_cluster_configs(Some(id.get())).await;
-                (entries.unwrap_or_default(), ConfigSource::Broker)
+                (self.admin.describe_cluster_configs(Some(id.get())).await?, ConfigSource::Broker)
+            }
+            Resource::Group(name) => {
+                (self.admin.describe_group_configs(name).await?, ConfigSource::Group)
             }
             _ => return Ok(BTreeSet::new()),
         };
@@ -217,13 +244,18 @@ impl Restore<'_> {
 
     /// Restores each config and quota at most once. A shorter retention that replaced the
     /// operator's would delete records.
-    async fn restore_configs(&mut self, settings: &Settings) -> Result<(), RestoreError> {
+    async fn restore_configs(
+        &mut self,
+        settings: &Settings,
+        progress: Progress,
+    ) -> Result<(), RestoreError> {
         let mode = if self.options.dry_run { Mode::Validate } else { Mode::Apply };
         let directory = markers::key(&self.own_id, "settings");
         let done: Vec<((), Vec<Name>)> = self.read_markers(&directory, |_| Some(())).await?;
-        let (done, mut added) =
-            (BTreeSet::from_iter(done.into_iter().flat_map(|it| it.1)), Vec::new());
-        let mut configs = Vec::new();
+        let done = done.into_iter().filter(|_| progress != Progress::PerhapsUndone);
+        let done = BTreeSet::from_iter(done.flat_map(|it| it.1));
+        // What the cluster sets already, and what is to be set.
+        let (mut added, mut configs) = (Vec::new(), Vec::new());
         for (resource, operations) in &settings.configs {
             let (target, what) = match resource {
                 Resource::BrokerDefault => {
@@ -241,19 +273,44 @@ impl Restore<'_> {
                 ),
                 Resource::Topic(_) => continue,
             };
-            let (mut operations, present) =
-                (operations.clone(), self.dynamic_settings(resource).await?);
+            let mut operations = operations.clone();
             operations.retain(|it| !done.contains(&(what.clone(), it.key.clone())));
+            if operations.is_empty() {
+                continue;
+            }
+            let present = match self.dynamic_settings(resource).await {
+                Ok(present) => present,
+                // The broker is down, or the new cluster has none with this id.
+                Err(error) if matches!(resource, Resource::Broker(_)) => {
+                    self.report.left_out.push(format!("the settings of {what}: {error}"));
+                    continue;
+                }
+                Err(error) => return Err(error.into()),
+            };
             for ConfigOperation { key, .. } in
                 operations.extract_if(.., |it| present.contains(&it.key))
             {
-                self.report.notes.push(format!("{what} already sets {key}, and keeps its value"));
                 added.push((what.clone(), key));
             }
             configs.push((what, AlterConfigs { target, operations, replace: false }));
         }
         let mut quotas = settings.quotas.clone();
         quotas.retain(|it| !quota_names(it).all(|name| done.contains(&name)));
+        if !quotas.is_empty() {
+            let listed = self.admin.list_quotas().await?.into_iter().flat_map(|it| {
+                let what = describe_entity(&entity_names(&it.entity));
+                it.values.into_keys().map(move |key| (what.clone(), key))
+            });
+            let present = BTreeSet::from_iter(listed);
+            for quota in quotas.extract_if(.., |it| quota_names(it).all(|it| present.contains(&it)))
+            {
+                added.extend(quota_names(&quota));
+            }
+        }
+        let kept = added
+            .iter()
+            .map(|(what, key)| format!("{what} already sets {key}, and keeps its value"));
+        self.report.notes.extend(kept);
 
         let names = |configs: &[(String, AlterConfigs)], quotas: &[AlterQuotas]| {
             let configs = configs.iter().flat_map(|(what, change)| config_names(what, change));
@@ -272,9 +329,9 @@ impl Restore<'_> {
         }
         self.report.left_out.extend(skipped);
 
-        let all = names(&configs, &quotas);
-        let intent =
-            self.write_intent(ItemKind::Settings, all.iter().chain(&added).map(describe)).await?;
+        self.write_intent(ItemKind::Settings, added.iter().map(describe)).await?;
+        let new = names(&configs, &quotas);
+        let intent = self.write_intent(ItemKind::Settings, new.iter().map(describe)).await?;
         let mut refused = BTreeSet::new();
         for (what, change) in configs.into_iter().filter(|it| !it.1.operations.is_empty()) {
             let names = Vec::from_iter(config_names(&what, &change));
@@ -305,7 +362,7 @@ impl Restore<'_> {
         if !added.is_empty() {
             self.add_marker(&directory, &added).await?;
         }
-        Ok(self.withdraw(intent, &refused).await?)
+        Ok(self.finish_intent(intent, &refused).await?)
     }
 
     /// Fails instead of leaving out ACLs that the operator has not asked to skip, because the topics
@@ -328,20 +385,22 @@ impl Restore<'_> {
         acls.retain(|it| skipped.is_empty() || !is_in_doubt(it));
         self.report.left_out.extend(skipped);
         self.report.acls = acls.len();
+        // Sending an existing ACL again could undo a revocation since the listing.
+        let present = acls.extract_if(.., |it| existing.contains(it)).map(|it| it.to_string());
+        self.write_intent(ItemKind::Acls, present.filter(|it| !attempted.contains(it))).await?;
+        // An interruption must not leave an ACL that allows without those that restrict it.
+        acls.sort_by_key(|it| it.entry.permission != Permission::Deny);
         for acls in acls.chunks(ITEMS_PER_REQUEST).filter(|_| !self.options.dry_run) {
-            self.write_intent(ItemKind::Acls, acls.iter().map(Acl::to_string)).await?;
-            // Sending an existing ACL again could undo a revocation since the listing.
-            let new = Vec::from_iter(acls.iter().filter(|it| !existing.contains(it)).cloned());
-            if !new.is_empty() {
-                self.admin.create_acls(&new).await?;
-            }
+            let intent = self.write_intent(ItemKind::Acls, acls.iter().map(Acl::to_string)).await?;
+            self.admin.create_acls(acls).await?;
+            self.finish_intent(intent, &BTreeSet::new()).await?;
         }
         Ok(())
     }
 
     pub(super) async fn restore_users(&mut self, settings: Settings) -> Result<(), RestoreError> {
         let mut credentials = settings.credentials;
-        if credentials.is_empty() || self.is_done("users").await? {
+        if credentials.is_empty() || self.progress("users").await? == Progress::Done {
             return Ok(());
         }
         let before = self.report.left_out.len();
@@ -357,8 +416,9 @@ impl Restore<'_> {
         self.report.notes.extend(kept.map(|it| format!("user {it} exists and keeps its password")));
         credentials.retain(|it| users.contains(&it.0) && !existing.contains_key(&it.0));
         self.report.users = users.len();
+        let new = credentials.iter().map(|it| it.0.clone());
         let (intent, mut refused) =
-            (self.write_intent(ItemKind::Users, users).await?, BTreeSet::new());
+            (self.write_intent(ItemKind::Users, new).await?, BTreeSet::new());
         for upsertions in credentials.chunks(ITEMS_PER_REQUEST).filter(|_| !self.options.dry_run) {
             // The broker chooses the decoy key.
             let (deletions, decoy_key) = (Vec::new(), SecretBytes(Vec::new()));
@@ -368,7 +428,7 @@ impl Restore<'_> {
                 .extend(upsertions.iter().filter(|_| is_refused(&outcome)).map(|it| it.0.clone()));
             self.succeeded("some users", outcome)?;
         }
-        self.withdraw(intent, &refused).await?;
+        self.finish_intent(intent, &refused).await?;
         self.finish("users", self.report.left_out.len() == before).await
     }
 }

@@ -16,6 +16,14 @@ use crate::tiering::{ObjectReader, ReadError, StoreReader};
 /// to create. It has a subdirectory for each new cluster.
 const ANNOUNCEMENTS: &str = "restoring";
 
+/// The directories, among a new cluster's markers, that name the lost clusters whose full restore
+/// has begun, and has run to its end.
+pub(super) const BEGUN: &str = "begun";
+pub(super) const FINISHED: &str = "finished";
+/// The warning that goes with advice to pass `--allow-outdated`.
+const OUTDATED: &str =
+    "also brings back the topics, offsets, settings, ACLs and users that it has deleted";
+
 /// The backups of each cluster, by cluster id.
 type Backups = BTreeMap<String, Vec<Backup>>;
 
@@ -63,8 +71,16 @@ impl Restore<'_> {
             return Err(RestoreError::Options(format!(
                 "cluster {id} was already restored into cluster {newer}, so its backup is outdated; \
                  restore --from-cluster {newer} instead. If that cluster lacks something, add it \
-                 with --topic, or pass --allow-outdated, which also brings back the topics, \
-                 offsets, settings, ACLs and users that it has deleted"
+                 with --topic, or pass --allow-outdated, which {OUTDATED}"
+            )));
+        }
+        // The outdated passwords and settings would be there first, and would be kept.
+        let unfinished = self.unfinished_restores(&self.own_id).await?;
+        if let Some(newer) = successors.iter().find(|it| unfinished.contains(*it))
+            && self.options.topics.is_empty()
+        {
+            return Err(RestoreError::Options(format!(
+                "the restore of the newer cluster {newer} has not finished; repeat that one first"
             )));
         }
         let mut backups = others.remove(&id).unwrap_or_default();
@@ -82,27 +98,49 @@ impl Restore<'_> {
         Ok(Source { newest, backups, others, successors })
     }
 
-    /// Records when this cluster was last restored into, for a later restore of this cluster.
+    /// Records when this restore last changed the cluster, for a later restore of that cluster.
     pub(super) async fn mark_time(&self) -> Result<(), ReadError> {
-        if self.report.cluster_id == self.own_id {
-            return Ok(());
-        }
         let key = markers::key(&self.own_id, &format!("times/{}", self.report.cluster_id));
-        self.write_marker(&key, &self.store.world.wall_ms()).await
+        match self.changed_ms.get().filter(|_| self.report.cluster_id != self.own_id) {
+            Some(changed_ms) => self.write_marker(&key, &changed_ms).await,
+            None => Ok(()),
+        }
     }
 
-    /// Reports if a broker of the lost cluster stopped too soon after that cluster's own restore to
-    /// back up the result.
+    /// Writes the marker in [`BEGUN`] or [`FINISHED`], unless single topics are restored.
+    pub(super) async fn mark_full_restore(&self, directory: &str) -> Result<(), ReadError> {
+        if !self.options.topics.is_empty() {
+            return Ok(());
+        }
+        let key = markers::key(&self.own_id, &format!("{directory}/{}", self.report.cluster_id));
+        self.write_marker(&key, &()).await
+    }
+
+    /// The lost clusters whose full restore into the cluster `id` has begun and never finished.
+    async fn unfinished_restores(&self, id: &str) -> Result<BTreeSet<String>, ReadError> {
+        let list = async |directory| {
+            let name = |it: &str| Some(it.to_owned());
+            let all = self.read_markers::<_, ()>(&markers::key(id, directory), name).await?;
+            Ok::<_, ReadError>(BTreeSet::from_iter(all.into_iter().map(|it| it.0)))
+        };
+        Ok(&list(BEGUN).await? - &list(FINISHED).await?)
+    }
+
+    /// Reports if the lost cluster's own restore did not finish, or if one of its brokers may not
+    /// have backed up the result.
     async fn check_backed_up_since_restore(&mut self, backups: &[Backup]) -> Result<(), ReadError> {
         let id = &self.report.cluster_id;
         if *id == self.own_id {
             return Ok(());
         }
+        let unfinished = self.unfinished_restores(id).await?.into_iter();
+        let mut problems = BTreeMap::from_iter(unfinished.map(|it| (it, "did not finish")));
         let interval_ms = backups.iter().map(|it| it.interval_ms).max().unwrap_or(0);
         let (directory, original) = (markers::key(id, "times"), |name: &str| Some(name.to_owned()));
-        for (original, restored_ms) in self.read_markers::<_, i64>(&directory, original).await? {
-            let due_ms = restored_ms.saturating_add(interval_ms.saturating_mul(2));
-            let mut is_incomplete = self.report.last_active_ms < due_ms;
+        for (original, changed_ms) in self.read_markers::<_, i64>(&directory, original).await? {
+            let due_ms = changed_ms.saturating_add(interval_ms.saturating_mul(2));
+            let mut is_incomplete = self.report.last_active_ms < due_ms
+                || backups.iter().all(|it| it.taken_ms < changed_ms);
             // A broker may also have stopped before the others. An old backup alone does not show
             // that, because a broker rarely rewrites a backup that has not changed.
             if !is_incomplete && backups.iter().any(|it| it.taken_ms < due_ms) {
@@ -112,13 +150,16 @@ impl Restore<'_> {
                 is_incomplete = restored.keys().any(|it| !saved.contains(it));
             }
             if is_incomplete {
-                self.report.left_out.push(format!(
-                    "a broker of cluster {id} wrote its last backup at the time of that cluster's own \
-                     restore, so topics, offsets, settings, ACLs or users may be missing; add them \
-                     with --from-cluster {original} --allow-outdated"
-                ));
+                problems.entry(original).or_insert("may not have been backed up");
             }
         }
+        self.report.left_out.extend(problems.iter().map(|(original, problem)| {
+            format!(
+                "the restore of cluster {original} into cluster {id} {problem}, so topics, offsets, \
+                 settings, ACLs or users may be missing. If {id} lacks something, add it with \
+                 --from-cluster {original} and either --topic or --allow-outdated, which {OUTDATED}"
+            )
+        }));
         Ok(())
     }
 
@@ -281,14 +322,19 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Returns the ids of the clusters that the cluster `id` was restored into.
+    /// Returns the ids of the clusters that the cluster `id` was restored into, also indirectly.
     async fn successors(&self, id: &str) -> Result<Vec<String>, RestoreError> {
-        let (directory, mut ids) = (replaced_directory(id), Vec::new());
-        let prefix = format!("{directory}/by-");
-        let note =
-            |it: runtime::ObjectInfo| ids.extend(it.key.strip_prefix(&prefix).map(From::from));
-        self.store.for_each(&directory, note).await?;
-        Ok(ids)
+        let (mut found, mut pending) = (BTreeSet::new(), vec![id.to_owned()]);
+        while let Some(replaced) = pending.pop() {
+            let directory = replaced_directory(&replaced);
+            let prefix = format!("{directory}/by-");
+            let note = |it: runtime::ObjectInfo| {
+                let next = it.key.strip_prefix(&prefix).filter(|it| *it != id).map(str::to_owned);
+                pending.extend(next.filter(|it| found.insert(it.clone())));
+            };
+            self.store.for_each(&directory, note).await?;
+        }
+        Ok(found.into_iter().collect())
     }
 }
 

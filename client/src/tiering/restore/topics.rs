@@ -152,6 +152,11 @@ impl Restore<'_> {
             let name = checkpoint.topic.name.clone();
             if key.metadata_version > version || may_be_lost && self.options.topics.contains(&name)
             {
+                if !topics.contains_key(id) && self.options.topics.is_empty() {
+                    self.report.notes.push(format!(
+                        "topic {name} is newer than the backup, so check that it has the right ACLs"
+                    ));
+                }
                 let mut updated = FoundTopic::update(topics.remove(id), checkpoint);
                 updated.checkpoint_to_copy = (!is_copy).then_some(*key);
                 if may_be_lost && self.report.cluster_id == self.own_id {
@@ -295,6 +300,14 @@ impl Restore<'_> {
             let was_restored = self.existing.contains_key(&id) || has_successor;
             let end = |it: &Examined| if was_restored { it.old_end } else { it.offsets.end };
             let mut old_ends = Vec::from_iter(own.iter().map(end));
+            // A new snapshot of a compacted topic no longer shows where the lost cluster's records
+            // end. The marker does, unless another cluster has added records before this one.
+            if let Some(marker) = self.markers.get(&id).filter(|_| self.existing.contains_key(&id))
+                && source.successors.iter().all(|it| *it == self.own_id)
+            {
+                old_ends.fill(i64::MAX);
+                marker.lower(&mut old_ends);
+            }
             markers.iter().for_each(|it| it.lower(&mut old_ends));
             for (partition, it) in partitions_of(id).zip(own) {
                 let Examined { offsets, mut lost, .. } = it;

@@ -5,6 +5,8 @@ use client::tiering::restore::{RestoreError, RestoreReport};
 
 use super::*;
 
+const NOT_BACKED_UP: &str = "may not have been backed up";
+
 impl Schedule {
     /// Uploads 10 records and commits offset `committed`. Returns the options for a restore.
     async fn prepare(&mut self, committed: i64) -> RestoreOptions {
@@ -34,6 +36,10 @@ impl Schedule {
     async fn committed(&self) -> Vec<i64> {
         let offsets = self.site.admin().await.group_offsets("group").await.unwrap();
         offsets.iter().map(|it| it.offset).collect()
+    }
+
+    async fn cluster_id(&self) -> Option<String> {
+        self.site.admin().await.describe_cluster().await.unwrap().cluster_id
     }
 
     async fn set_defaults(&self, changes: &[ConfigChange]) {
@@ -235,12 +241,12 @@ fn a_restore_that_a_quorum_recovery_has_undone_keeps_the_later_records() {
         it.site.recover_quorum(empty).await;
         it.site.start_all();
 
-        let attempt = async || it.restore_into(&it.site, &options).await;
-        let report = eventually(&it.world, "the cluster takes the store over", attempt).await;
-        assert!(
-            report.left_out.iter().any(|it| it.contains("before a quorum recovery")),
-            "{report:?}"
-        );
+        let attempt = async || match it.restore_with(&options).await {
+            Err(RestoreError::InDoubt { items, .. }) => Ok(items),
+            other => Err(other),
+        };
+        let in_doubt = eventually(&it.world, "the undone settings are in doubt", attempt).await;
+        assert_eq!(in_doubt[0], "log.retention.bytes of the cluster");
         options.topics.push(TIERED.into());
         it.repeat(&options).await;
         it.world.sleep(QUIET).await;
@@ -322,7 +328,7 @@ fn groups_whose_broker_was_lost_right_after_a_restore_are_reported() {
         });
 
         let report = it.repeat(&RestoreOptions { from_cluster, ..options }).await;
-        assert!(report.left_out.iter().any(|it| it.ends_with("--allow-outdated")), "{report:?}");
+        assert!(report.left_out.iter().any(|it| it.contains(NOT_BACKED_UP)), "{report:?}");
     });
 }
 
@@ -335,9 +341,11 @@ fn a_cluster_that_was_lost_right_after_its_restore_is_reported_as_incomplete() {
             let from_cluster = it.site.admin().await.describe_cluster().await.unwrap().cluster_id;
             it.repeat(&options).await;
             it.world.sleep(ran).await;
+            // This changes nothing, and so needs no backup.
+            it.repeat(&options).await;
             it.start_empty_cluster().await;
             let report = it.repeat(&RestoreOptions { from_cluster, ..options.clone() }).await;
-            let is_advised = report.left_out.iter().any(|it| it.ends_with("--allow-outdated"));
+            let is_advised = report.left_out.iter().any(|it| it.contains(NOT_BACKED_UP));
             assert_eq!(is_advised, is_reported, "{report:?}");
             if is_advised {
                 it.repeat(&RestoreOptions { allow_outdated: true, ..options }).await;
@@ -345,4 +353,155 @@ fn a_cluster_that_was_lost_right_after_its_restore_is_reported_as_incomplete() {
             assert_eq!(it.committed().await, [5]);
         });
     }
+}
+
+#[test]
+fn a_backup_that_is_older_than_its_clusters_restore_or_lacks_groups_is_reported() {
+    run(async |it| {
+        let options = it.prepare(5).await;
+        it.start_empty_cluster().await;
+        let (from_cluster, before_ms) = (it.cluster_id().await, it.world.wall_ms());
+        it.repeat(&options).await;
+        it.world.sleep(QUIET).await;
+        it.start_empty_cluster().await;
+        let directory = format!("clusters/{}/", from_cluster.as_ref().unwrap());
+        let change_backups = |change: &dyn Fn(&mut metadata::remote::backup::Backup)| {
+            it.objects.with_objects(|all| {
+                for (_, bytes) in all.iter_mut().filter(|it| it.0.starts_with(&directory)) {
+                    let mut backup = metadata::remote::backup::Backup::decode(bytes).unwrap();
+                    change(&mut backup);
+                    *bytes = backup.encode().into();
+                }
+            });
+        };
+        let options = RestoreOptions { from_cluster, dry_run: true, ..options };
+        assert_eq!(it.repeat(&options).await.left_out, [""; 0]);
+
+        change_backups(&|it| it.taken_ms = before_ms);
+        let left_out = it.repeat(&options).await.left_out;
+        assert!(matches!(&left_out[..], [it] if it.contains(NOT_BACKED_UP)), "{left_out:?}");
+
+        change_backups(&|it| _ = it.shrink(0, 0));
+        let left_out = it.repeat(&options).await.left_out;
+        assert!(
+            left_out.iter().any(|it| it.contains("1 groups, which did not fit")),
+            "{left_out:?}"
+        );
+    });
+}
+
+#[test]
+fn an_unfinished_restore_is_reported_and_must_end_before_an_outdated_one() {
+    run(async |it| {
+        it.create(Item::Topic).await;
+        let original = RestoreOptions { allow_outdated: true, ..it.prepare(5).await };
+        it.start_empty_cluster().await;
+        assert!(it.restore_until(Item::Topic, &original).await);
+        it.world.sleep(QUIET).await;
+        let (from_cluster, restore_in_doubt) = (it.cluster_id().await, ItemKind::ALL.to_vec());
+        let newer = RestoreOptions { from_cluster, restore_in_doubt, ..RestoreOptions::default() };
+
+        it.start_empty_cluster().await;
+        assert!(it.restore_until(Item::Topic, &newer).await);
+        let refused = it.restore_with(&original).await.unwrap_err();
+        assert!(refused.to_string().ends_with("repeat that one first"), "{refused}");
+        let left_out = it.repeat(&newer).await.left_out;
+        assert!(left_out.iter().any(|it| it.contains("did not finish")), "{left_out:?}");
+        assert_eq!(it.repeat(&original).await.topics, 3);
+        assert_eq!(it.committed().await, [5]);
+    });
+}
+
+#[test]
+fn a_restore_of_a_restore_makes_the_original_outdated() {
+    run(async |it| {
+        let options = it.prepare(5).await;
+        assert!(it.take(Step::Restore).await && it.take(Step::Restore).await);
+        let newest = it.cluster_id().await.unwrap();
+        it.start_empty_cluster().await;
+        // A restore marks the original only if the original's backup has one of its topics.
+        let direct = format!("replaced/{}/by-{newest}", options.from_cluster.as_ref().unwrap());
+        it.objects.with_objects(|all| all.remove(&direct));
+        let refused = it.restore_with(&options).await.unwrap_err();
+        assert!(refused.to_string().contains(&format!("--from-cluster {newest}")), "{refused}");
+    });
+}
+
+#[test]
+fn the_new_clusters_own_quota_is_kept_and_its_deleted_user_stays_deleted() {
+    run_on(true, async |it| {
+        it.create(Item::Quota).await;
+        it.create(Item::User).await;
+        let mut options = it.prepare(5).await;
+        it.start_empty_cluster().await;
+        let (admin, quota) = (it.site.admin().await, [(interruptions::QUOTA.into(), Some(1024.0))]);
+        admin.alter_quotas(&interruptions::entity(), &quota).await.unwrap();
+        it.create(Item::User).await;
+        it.repeat(&options).await;
+        Item::User.delete(&admin).await.unwrap();
+        it.world.sleep(QUIET).await;
+        assert_eq!(admin.list_quotas().await.unwrap()[0].values[interruptions::QUOTA], 1024.0);
+
+        options.key = Some(interruptions::backup_key());
+        let refused = it.restore_with(&options).await;
+        assert!(
+            matches!(refused, Err(RestoreError::InDoubt { kind: ItemKind::Users, .. })),
+            "{refused:?}"
+        );
+    });
+}
+
+#[test]
+fn a_topic_whose_second_restore_was_interrupted_gets_its_group_offsets() {
+    run(async |it| {
+        it.create(Item::Topic).await;
+        let mut options = it.prepare(5).await;
+        let offset = [GroupOffset { topic: interruptions::NAME.into(), partition: 0, offset: 0 }];
+        it.site.admin().await.set_group_offsets("other", &offset).await.unwrap();
+        it.take(Step::Wait).await;
+        assert!(it.take(Step::Restore).await);
+        let admin = it.site.admin().await;
+        Item::Topic.delete(&admin).await.unwrap();
+        it.world.sleep(QUIET).await;
+        assert_eq!(admin.group_offsets("other").await.unwrap(), []);
+
+        options.topics.push(interruptions::NAME.into());
+        assert!(it.restore_until(Item::Topic, &options).await);
+        it.repeat(&options).await;
+        assert_eq!(admin.group_offsets("other").await.unwrap(), offset);
+    });
+}
+
+#[test]
+fn a_group_keeps_its_offset_in_a_compacted_topic_whose_snapshot_was_replaced() {
+    run(async |it| {
+        it.create(Item::Topic).await;
+        let options =
+            RestoreOptions { restore_in_doubt: vec![ItemKind::Topics], ..it.prepare(5).await };
+        let offset = [GroupOffset { topic: COMPACTED.into(), partition: 0, offset: 3 }];
+        it.site.admin().await.set_group_offsets("other", &offset).await.unwrap();
+        it.take(Step::Wait).await;
+        it.start_empty_cluster().await;
+        assert!(it.restore_until(Item::Topic, &options).await);
+
+        it.world.sleep(QUIET).await;
+        let producer = Producer::new(&it.site.connect().await, ProducerConfig::default()).unwrap();
+        for _ in 0..100 {
+            let record = Record::to(COMPACTED).key(b"key").value(&[0; 30_000]);
+            producer.send(record).await.unwrap().await.unwrap();
+            it.world.sleep(Duration::from_millis(300)).await;
+        }
+        it.world.sleep(QUIET).await;
+        let first = format!("0000000000-{:020}-", 0);
+        let ends = it.objects.with_objects(|all| {
+            let snapshots = all.keys().filter(|it| it.starts_with("snapshots/"));
+            Vec::from_iter(
+                snapshots.filter_map(|it| it.split_once(&first)?.1[..20].parse::<i64>().ok()),
+            )
+        });
+        assert!(ends.iter().any(|it| *it > 10), "the first segment has new records: {ends:?}");
+
+        it.repeat(&options).await;
+        assert_eq!(it.site.admin().await.group_offsets("other").await.unwrap(), offset);
+    });
 }
