@@ -200,8 +200,8 @@ pub async fn restore(
     }
     if (!topics.is_empty() || settings.grants_access()) && !options.dry_run {
         this.announce(&topics, &rivals).await?;
-        this.take_over(&rivals).await?;
         this.mark_full_restore(source::BEGUN).await?;
+        this.take_over(&rivals).await?;
         this.copy_checkpoints(&topics).await?;
     }
     let planned = this.plan_topics(&source, topics).await?;
