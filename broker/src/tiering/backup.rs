@@ -111,14 +111,13 @@ impl Writer {
                 Err(ReadError::Missing(_) | ReadError::Corrupt(..)) => Vec::new(),
                 Err(error) => return Err(error.into()),
             };
-            let stored = stored.into_iter().filter(|it| it.omitted().is_none());
-            self.groups = Some(stored.map(seen).collect());
+            self.groups = Some(stored.into_iter().map(seen).collect());
         }
         let groups = self.groups.get_or_insert_default();
         if let Some(current) = current {
             // One interval may pass before the move, and one after it.
             let kept = task_interval(shard) * 3 + Duration::from_secs(2);
-            groups.retain(|_, (_, seen_at)| now.since(*seen_at) < kept);
+            groups.retain(|_, (it, seen_at)| it.omitted().is_none() && now.since(*seen_at) < kept);
             for group in current {
                 groups.extend([seen(group)]);
                 shard.world.yield_if_needed().await;

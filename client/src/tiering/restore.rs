@@ -3,7 +3,6 @@
 //! The settings and ACLs come before the topics, so that no record is ever readable without them,
 //! and the users come last, so that no client is admitted before its group has its offsets.
 
-use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
@@ -167,8 +166,6 @@ struct Restore<'a> {
     existing: BTreeMap<TopicId, String>,
     /// The new cluster's markers for the selected topics.
     markers: BTreeMap<TopicId, markers::TopicMarker>,
-    /// When this restore last began to change the new cluster, in Unix milliseconds.
-    changed_ms: Cell<Option<i64>>,
     report: RestoreReport,
 }
 
@@ -188,9 +185,8 @@ pub async fn restore(
         let message = "the new cluster uses an older format level; run 'corelog cluster finalize'";
         return Err(RestoreError::Options(message.to_owned()));
     }
-    let (existing, markers, changed_ms, report) = Default::default();
-    let mut this =
-        Restore { admin, store, options, on_event, own_id, existing, markers, changed_ms, report };
+    let (existing, markers, report) = Default::default();
+    let mut this = Restore { admin, store, options, on_event, own_id, existing, markers, report };
     let (mut source, mut settings, mut topics) = this.survey().await?;
     this.check_same_store().await?;
     let (rivals, has_waited) = this.until_stopped(&source, &topics).await?;
@@ -213,9 +209,12 @@ pub async fn restore(
     }
     this.compare_with_leaders().await?;
     this.restore_groups(&source.backups, &ends).await?;
+    let needs_key = settings.needs_key;
     this.restore_users(settings).await?;
-    this.mark_time().await?;
     this.mark_full_restore(source::FINISHED).await?;
+    if !needs_key {
+        this.mark_full_restore(source::FINISHED_WITH_SECRETS).await?;
+    }
     Ok(this.report)
 }
 
@@ -288,12 +287,12 @@ impl Restore<'_> {
             let chunk = Vec::from_iter(planned.drain(..planned.len().min(TOPICS_PER_INTENT)));
             let ids = chunk.iter().map(|it| it.restored.id);
             let new = ids.filter(|id| !self.existing.contains_key(id)).map(|id| id.to_string());
-            let intent = self.write_intent(ItemKind::Topics, new).await?;
+            let intent = self.begin_change(ItemKind::Topics, new).await?;
             let mut refused = BTreeSet::new();
             for topic in chunk {
                 self.create_topic(topic, &mut ends, &mut refused).await?;
             }
-            self.finish_intent(intent, &refused).await?;
+            self.withdraw(intent, &refused).await?;
         }
         Ok(ends)
     }

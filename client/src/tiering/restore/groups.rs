@@ -6,7 +6,6 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use metadata::remote::backup::{Backup, OffsetBackup};
 use protocol::TopicPartition;
 
-use super::in_doubt::is_refused;
 use super::{ItemKind, Restore, RestoreError, markers};
 use crate::tiering::ReadError;
 use crate::{Admin, ClientError, ErrorCode, GroupOffset};
@@ -111,7 +110,7 @@ impl Restore<'_> {
         for chunk in groups.chunks(GROUPS_PER_MARKER) {
             let items = chunk.iter().filter(|_| unavailable.is_none());
             let items = items.flat_map(|(group, offsets)| offsets.keys().map(|it| item(group, it)));
-            let intent = self.write_intent(ItemKind::Offsets, items).await?;
+            let intent = self.begin_change(ItemKind::Offsets, items).await?;
             let commits = chunk.iter().map(async |(group, offsets)| match &unavailable {
                 Some(error) => (Err(ClientError::clone(error)), false),
                 None => {
@@ -145,7 +144,7 @@ impl Restore<'_> {
             if !marker.is_empty() {
                 self.add_marker(&directory, &marker).await?;
             }
-            self.finish_intent(intent, &refused).await?;
+            self.withdraw(intent, &refused).await?;
         }
         self.report.groups -= failures.len();
         self.report.left_out.extend(failures);
@@ -186,7 +185,9 @@ async fn commit_new(
             offsets.iter().map(|(offset, metadata)| (offset.clone(), metadata.as_str())).unzip();
         let outcome = admin.set_group_offsets_with(group, &offsets, &metadata).await;
         if outcome.is_err() {
-            let may_have_committed = index > 0 || !is_refused(&outcome);
+            // With most other errors, the request's other partitions have been committed.
+            let may_have_committed =
+                index > 0 || !is_rejected(&outcome, ErrorCode::UnknownMemberId);
             return (outcome, may_have_committed);
         }
     }

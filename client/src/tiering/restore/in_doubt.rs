@@ -56,11 +56,10 @@ impl fmt::Display for ItemKind {
 pub(super) struct Intent {
     /// The key and the items of each marker.
     markers: Vec<(String, BTreeSet<String>)>,
-    /// When it was written, in Unix milliseconds.
-    written_ms: i64,
 }
 
-/// Whether the cluster has certainly not applied a request. After a timeout it may have.
+/// Whether the cluster has certainly not applied an atomic request. After a timeout it may have.
+/// Requests for several offsets, quotas or users are not atomic, and fail if any part does.
 pub(super) fn is_refused(outcome: &Result<(), ClientError>) -> bool {
     matches!(outcome, Err(ClientError::Rejected { code, .. })
         if !code.retriable() && *code != ErrorCode::UnknownServerError)
@@ -78,8 +77,21 @@ impl Restore<'_> {
         Ok(lists.into_iter().flat_map(|it| it.1).collect())
     }
 
-    /// Must return before the first request for one of `items` is sent. Items that the cluster
-    /// already has need an intent too, because deleting one must not bring back the backup's.
+    /// Must return before the first request that creates one of `items` is sent.
+    pub(super) async fn begin_change(
+        &self,
+        kind: ItemKind,
+        items: impl IntoIterator<Item = String>,
+    ) -> Result<Intent, ReadError> {
+        let intent = self.write_intent(kind, items).await?;
+        if !intent.markers.is_empty() {
+            self.mark_time().await?;
+        }
+        Ok(intent)
+    }
+
+    /// Items that the cluster already has need an intent too, because deleting one must not bring
+    /// back the backup's.
     pub(super) async fn write_intent(
         &self,
         kind: ItemKind,
@@ -90,24 +102,18 @@ impl Restore<'_> {
             let key = self.add_marker(&self.intents_directory(kind), &items).await?;
             markers.push((key, items.iter().cloned().collect()));
         }
-        Ok(Intent { markers, written_ms: self.store.world.wall_ms() })
+        Ok(Intent { markers })
     }
 
     /// Removes the items that were certainly not created, so that the next restore tries them again
-    /// without asking. Notes the time if any item was created.
-    pub(super) async fn finish_intent(
+    /// without asking.
+    pub(super) async fn withdraw(
         &self,
         intent: Intent,
         refused: &BTreeSet<String>,
     ) -> Result<(), ReadError> {
-        for (key, items) in intent.markers {
-            let rest = &items - refused;
-            if !rest.is_empty() {
-                self.changed_ms.set(Some(intent.written_ms));
-            }
-            if rest.len() < items.len() {
-                self.write_marker(&key, &rest).await?;
-            }
+        for (key, items) in intent.markers.iter().filter(|it| !it.1.is_disjoint(refused)) {
+            self.write_marker(key, &(items - refused)).await?;
         }
         Ok(())
     }

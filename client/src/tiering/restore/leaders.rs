@@ -89,10 +89,15 @@ impl Restore<'_> {
     }
 
     /// Aborts the open transactions in `topic` whose producer id no transaction coordinator has,
-    /// and the hanging ones of other producers, which a quorum recovery can leave.
+    /// and the hanging ones of other producers, which a quorum recovery can leave. Those that began
+    /// after the restored records stay open: an unclean election may have lost their commit markers.
     async fn abort_unknown_transactions(&self, topic: &str) -> Result<(), ClientError> {
-        self.admin.describe_topic(topic).await?;
-        let open = self.admin.open_transactions(topic).await?;
+        let id = self.admin.describe_topic(topic).await?.id();
+        let mut open = self.admin.open_transactions(topic).await?;
+        if let Some(ends) = self.markers.get(&id).and_then(|it| it.restored_ends.as_ref()) {
+            let end = |index: i32| ends.get(usize::try_from(index).ok()?);
+            open.retain(|it| end(it.partition.1).is_some_and(|end| it.start_offset < *end));
+        }
         if open.is_empty() {
             return Ok(());
         }

@@ -30,6 +30,9 @@ pub(super) struct TopicMarker {
     pub(super) nonce: u64,
     /// For each partition, the first offset that the cluster may have written itself.
     pub(super) ends: Vec<i64>,
+    /// For each partition, the end of the restored records, which may include some that the cluster
+    /// had written before it lost the topic. `None` if the marker was written by a later restore.
+    pub(super) restored_ends: Option<Vec<i64>>,
 }
 
 fn checksum_line(json: &[u8]) -> String {
@@ -174,12 +177,13 @@ impl Restore<'_> {
         topic: TopicId,
         mut ends: Vec<i64>,
     ) -> Result<(), ReadError> {
+        let restored_ends = (!self.existing.contains_key(&topic)).then(|| ends.clone());
         match self.markers.get(&topic) {
             Some(_) if self.existing.contains_key(&topic) => return Ok(()),
             Some(earlier) => earlier.lower(&mut ends),
             None => {}
         }
-        let marker = TopicMarker { nonce: self.store.world.random(), ends };
+        let marker = TopicMarker { nonce: self.store.world.random(), ends, restored_ends };
         self.write_marker(&key(&self.own_id, &format!("topics/{topic}")), &marker).await?;
         self.markers.insert(topic, marker);
         Ok(())

@@ -37,7 +37,7 @@ pub(super) struct Settings {
     credentials: Vec<(String, i8, ScramCredential)>,
     left_out: Vec<String>,
     /// Whether the backup has secrets that another run, with the key, could restore.
-    needs_key: bool,
+    pub(super) needs_key: bool,
     /// Whether the backup has credentials, which this run may lack the key for.
     has_users: bool,
 }
@@ -70,15 +70,6 @@ impl Settings {
                 .push("a setting of a kind that this release does not restore".to_owned()),
         }
     }
-}
-
-/// How far earlier runs have got with a step.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Progress {
-    Unfinished,
-    /// It was finished before a quorum recovery of the new cluster, which may have undone it.
-    PerhapsUndone,
-    Done,
 }
 
 /// Identifies a config or a quota: what it applies to, and its key.
@@ -172,15 +163,13 @@ impl Restore<'_> {
             self.write_intent(ItemKind::Users, own.filter(|it| !attempted.contains(it))).await?;
         }
         let before = self.report.left_out.len();
-        if (!settings.configs.is_empty() || !settings.quotas.is_empty())
-            && let progress = self.progress("settings").await?
-            && progress != Progress::Done
-        {
-            self.restore_configs(settings, progress).await?;
+        let has_configs = !settings.configs.is_empty() || !settings.quotas.is_empty();
+        if has_configs && !self.is_done("settings").await? {
+            self.restore_configs(settings).await?;
             self.finish("settings", self.report.left_out.len() == before && !settings.needs_key)
                 .await?;
         }
-        if !settings.acls.is_empty() && self.progress("ACLs").await? != Progress::Done {
+        if !settings.acls.is_empty() && !self.is_done("ACLs").await? {
             let before = self.report.left_out.len();
             self.restore_acls(&settings.acls).await?;
             self.finish("ACLs", self.report.left_out.len() == before).await?;
@@ -199,20 +188,20 @@ impl Restore<'_> {
         Ok(reports.into_iter().filter_map(|it| Some(generation(it.1.ok()?.metadata_offset))).max())
     }
 
-    /// Repeating a finished step would undo what the operator has changed since, and give back
-    /// access that was revoked.
-    async fn progress(&mut self, step: &str) -> Result<Progress, RestoreError> {
+    /// Whether an earlier run has finished a step, and no quorum recovery can have undone that since.
+    /// Repeating it would undo what the operator has changed, and give back access that was revoked.
+    async fn is_done(&mut self, step: &str) -> Result<bool, RestoreError> {
         // The markers of an older release have no generation.
         let decode = |bytes: &[u8]| Ok(markers::decode::<Option<u32>>(bytes).ok().flatten());
         let then = match self.store.read(&self.marker(step), STEP_MARKER_BYTES_MAX, decode).await {
-            Err(ReadError::Missing(_)) => return Ok(Progress::Unfinished),
+            Err(ReadError::Missing(_)) => return Ok(false),
             read => read?,
         };
         if then.zip(self.generation().await?).is_some_and(|(then, now)| then != now) {
-            return Ok(Progress::PerhapsUndone);
+            return Ok(false);
         }
         self.report.notes.push(format!("the {step} are already restored"));
-        Ok(Progress::Done)
+        Ok(true)
     }
 
     async fn finish(&self, step: &str, is_complete: bool) -> Result<(), RestoreError> {
@@ -244,16 +233,13 @@ impl Restore<'_> {
 
     /// Restores each config and quota at most once. A shorter retention that replaced the
     /// operator's would delete records.
-    async fn restore_configs(
-        &mut self,
-        settings: &Settings,
-        progress: Progress,
-    ) -> Result<(), RestoreError> {
+    async fn restore_configs(&mut self, settings: &Settings) -> Result<(), RestoreError> {
         let mode = if self.options.dry_run { Mode::Validate } else { Mode::Apply };
-        let directory = markers::key(&self.own_id, "settings");
+        // A quorum recovery may have undone what the markers of an earlier generation list.
+        let generation = self.generation().await?.unwrap_or_default();
+        let directory = markers::key(&self.own_id, &format!("settings/{generation}"));
         let done: Vec<((), Vec<Name>)> = self.read_markers(&directory, |_| Some(())).await?;
-        let done = done.into_iter().filter(|_| progress != Progress::PerhapsUndone);
-        let done = BTreeSet::from_iter(done.flat_map(|it| it.1));
+        let done = BTreeSet::from_iter(done.into_iter().flat_map(|it| it.1));
         // What the cluster sets already, and what is to be set.
         let (mut added, mut configs) = (Vec::new(), Vec::new());
         for (resource, operations) in &settings.configs {
@@ -331,7 +317,7 @@ impl Restore<'_> {
 
         self.write_intent(ItemKind::Settings, added.iter().map(describe)).await?;
         let new = names(&configs, &quotas);
-        let intent = self.write_intent(ItemKind::Settings, new.iter().map(describe)).await?;
+        let intent = self.begin_change(ItemKind::Settings, new.iter().map(describe)).await?;
         let mut refused = BTreeSet::new();
         for (what, change) in configs.into_iter().filter(|it| !it.1.operations.is_empty()) {
             let names = Vec::from_iter(config_names(&what, &change));
@@ -353,7 +339,6 @@ impl Restore<'_> {
             let names = names(&[], quotas);
             let outcome =
                 self.admin.send_restore_command(&Command::AlterQuotas(quotas.to_vec(), mode)).await;
-            refused.extend(names.iter().filter(|_| is_refused(&outcome)).map(describe));
             if self.succeeded("some quotas", outcome)? {
                 self.report.quotas += names.len();
                 added.extend(names);
@@ -362,7 +347,7 @@ impl Restore<'_> {
         if !added.is_empty() {
             self.add_marker(&directory, &added).await?;
         }
-        Ok(self.finish_intent(intent, &refused).await?)
+        Ok(self.withdraw(intent, &refused).await?)
     }
 
     /// Fails instead of leaving out ACLs that the operator has not asked to skip, because the topics
@@ -391,16 +376,15 @@ impl Restore<'_> {
         // An interruption must not leave an ACL that allows without those that restrict it.
         acls.sort_by_key(|it| it.entry.permission != Permission::Deny);
         for acls in acls.chunks(ITEMS_PER_REQUEST).filter(|_| !self.options.dry_run) {
-            let intent = self.write_intent(ItemKind::Acls, acls.iter().map(Acl::to_string)).await?;
+            self.begin_change(ItemKind::Acls, acls.iter().map(Acl::to_string)).await?;
             self.admin.create_acls(acls).await?;
-            self.finish_intent(intent, &BTreeSet::new()).await?;
         }
         Ok(())
     }
 
     pub(super) async fn restore_users(&mut self, settings: Settings) -> Result<(), RestoreError> {
         let mut credentials = settings.credentials;
-        if credentials.is_empty() || self.progress("users").await? == Progress::Done {
+        if credentials.is_empty() || self.is_done("users").await? {
             return Ok(());
         }
         let before = self.report.left_out.len();
@@ -417,18 +401,14 @@ impl Restore<'_> {
         credentials.retain(|it| users.contains(&it.0) && !existing.contains_key(&it.0));
         self.report.users = users.len();
         let new = credentials.iter().map(|it| it.0.clone());
-        let (intent, mut refused) =
-            (self.write_intent(ItemKind::Users, new).await?, BTreeSet::new());
+        self.begin_change(ItemKind::Users, new).await?;
         for upsertions in credentials.chunks(ITEMS_PER_REQUEST).filter(|_| !self.options.dry_run) {
             // The broker chooses the decoy key.
             let (deletions, decoy_key) = (Vec::new(), SecretBytes(Vec::new()));
             let alter = AlterScram { deletions, upsertions: upsertions.to_vec(), decoy_key };
             let outcome = self.admin.send_restore_command(&Command::AlterScram(alter)).await;
-            refused
-                .extend(upsertions.iter().filter(|_| is_refused(&outcome)).map(|it| it.0.clone()));
             self.succeeded("some users", outcome)?;
         }
-        self.finish_intent(intent, &refused).await?;
         self.finish("users", self.report.left_out.len() == before).await
     }
 }

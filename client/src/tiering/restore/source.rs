@@ -17,9 +17,10 @@ use crate::tiering::{ObjectReader, ReadError, StoreReader};
 const ANNOUNCEMENTS: &str = "restoring";
 
 /// The directories, among a new cluster's markers, that name the lost clusters whose full restore
-/// has begun, and has run to its end.
+/// has begun, has run to its end, and has done so with the key if it needed one.
 pub(super) const BEGUN: &str = "begun";
 pub(super) const FINISHED: &str = "finished";
+pub(super) const FINISHED_WITH_SECRETS: &str = "finished-with-secrets";
 /// The warning that goes with advice to pass `--allow-outdated`.
 const OUTDATED: &str =
     "also brings back the topics, offsets, settings, ACLs and users that it has deleted";
@@ -75,12 +76,14 @@ impl Restore<'_> {
             )));
         }
         // The outdated passwords and settings would be there first, and would be kept.
-        let unfinished = self.unfinished_restores(&self.own_id).await?;
+        let end = if self.options.key.is_some() { FINISHED_WITH_SECRETS } else { FINISHED };
+        let unfinished = self.unfinished_restores(&self.own_id, end).await?;
         if let Some(newer) = successors.iter().find(|it| unfinished.contains(*it))
             && self.options.topics.is_empty()
         {
             return Err(RestoreError::Options(format!(
-                "the restore of the newer cluster {newer} has not finished; repeat that one first"
+                "the restore of the newer cluster {newer} has not finished, or lacked --key-file; \
+                 repeat that one first"
             )));
         }
         let mut backups = others.remove(&id).unwrap_or_default();
@@ -98,16 +101,16 @@ impl Restore<'_> {
         Ok(Source { newest, backups, others, successors })
     }
 
-    /// Records when this restore last changed the cluster, for a later restore of that cluster.
+    /// Records that this restore is about to change the cluster, for a later restore of that cluster.
     pub(super) async fn mark_time(&self) -> Result<(), ReadError> {
-        let key = markers::key(&self.own_id, &format!("times/{}", self.report.cluster_id));
-        match self.changed_ms.get().filter(|_| self.report.cluster_id != self.own_id) {
-            Some(changed_ms) => self.write_marker(&key, &changed_ms).await,
-            None => Ok(()),
+        if self.report.cluster_id == self.own_id {
+            return Ok(());
         }
+        let key = markers::key(&self.own_id, &format!("times/{}", self.report.cluster_id));
+        self.write_marker(&key, &self.store.world.wall_ms()).await
     }
 
-    /// Writes the marker in [`BEGUN`] or [`FINISHED`], unless single topics are restored.
+    /// Writes a marker into a directory such as [`BEGUN`], unless single topics are restored.
     pub(super) async fn mark_full_restore(&self, directory: &str) -> Result<(), ReadError> {
         if !self.options.topics.is_empty() {
             return Ok(());
@@ -116,14 +119,19 @@ impl Restore<'_> {
         self.write_marker(&key, &()).await
     }
 
-    /// The lost clusters whose full restore into the cluster `id` has begun and never finished.
-    async fn unfinished_restores(&self, id: &str) -> Result<BTreeSet<String>, ReadError> {
-        let list = async |directory| {
+    /// The lost clusters whose full restore into the cluster `id` has begun, and has no marker in
+    /// the directory `end`.
+    async fn unfinished_restores(
+        &self,
+        id: &str,
+        end: &str,
+    ) -> Result<BTreeSet<String>, ReadError> {
+        let list = async |directory: &str| {
             let name = |it: &str| Some(it.to_owned());
             let all = self.read_markers::<_, ()>(&markers::key(id, directory), name).await?;
             Ok::<_, ReadError>(BTreeSet::from_iter(all.into_iter().map(|it| it.0)))
         };
-        Ok(&list(BEGUN).await? - &list(FINISHED).await?)
+        Ok(&list(BEGUN).await? - &list(end).await?)
     }
 
     /// Reports if the lost cluster's own restore did not finish, or if one of its brokers may not
@@ -133,7 +141,7 @@ impl Restore<'_> {
         if *id == self.own_id {
             return Ok(());
         }
-        let unfinished = self.unfinished_restores(id).await?.into_iter();
+        let unfinished = self.unfinished_restores(id, FINISHED).await?.into_iter();
         let mut problems = BTreeMap::from_iter(unfinished.map(|it| (it, "did not finish")));
         let interval_ms = backups.iter().map(|it| it.interval_ms).max().unwrap_or(0);
         let (directory, original) = (markers::key(id, "times"), |name: &str| Some(name.to_owned()));

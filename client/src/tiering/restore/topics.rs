@@ -303,9 +303,12 @@ impl Restore<'_> {
             // A new snapshot of a compacted topic no longer shows where the lost cluster's records
             // end. The marker does, unless another cluster has added records before this one.
             if let Some(marker) = self.markers.get(&id).filter(|_| self.existing.contains_key(&id))
-                && source.successors.iter().all(|it| *it == self.own_id)
+                && is_compacted(&configs)
+                && source.successors == [self.own_id.as_str()]
             {
-                old_ends.fill(i64::MAX);
+                for (end, it) in old_ends.iter_mut().zip(&own) {
+                    *end = if *end > it.offsets.start { *end } else { i64::MAX };
+                }
                 marker.lower(&mut old_ends);
             }
             markers.iter().for_each(|it| it.lower(&mut old_ends));

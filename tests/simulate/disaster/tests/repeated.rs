@@ -505,3 +505,56 @@ fn a_group_keeps_its_offset_in_a_compacted_topic_whose_snapshot_was_replaced() {
         assert_eq!(it.site.admin().await.group_offsets("other").await.unwrap(), offset);
     });
 }
+
+#[test]
+fn a_repeated_restore_aborts_no_transaction_whose_commit_marker_the_new_cluster_has_lost() {
+    run(async |it| {
+        let options = it.prepare(5).await;
+        assert!(it.take(Step::Restore).await);
+        let transactional_id = Some("committed".to_owned());
+        let config = ProducerConfig { transactional_id, ..ProducerConfig::default() };
+        let producer = Producer::new(&it.site.connect().await, config).unwrap();
+        producer.begin().await.unwrap();
+        producer.send(Record::to(TIERED).value(b"value")).await.unwrap().await.unwrap();
+        // Only broker 1 gets the marker, and loses it when broker 2 is elected.
+        it.set(&[("remote.log.copy.disable", "true")]).await;
+        it.fail(2).await;
+        producer.commit().await.unwrap();
+        it.world.sleep(Duration::from_secs(1)).await;
+        it.fail(1).await;
+        it.site.heal();
+        it.world.sleep(Duration::from_secs(60)).await;
+        let admin = it.site.admin().await;
+        let open = admin.open_transactions(TIERED).await.unwrap();
+        assert_eq!(open.len(), 1);
+
+        it.repeat(&options).await;
+        assert_eq!(admin.open_transactions(TIERED).await.unwrap(), open);
+    });
+}
+
+#[test]
+fn a_group_whose_offsets_were_restored_in_part_stays_deleted() {
+    run(async |it| {
+        let options = it.prepare(5).await;
+        let offset = [GroupOffset { topic: COMPACTED.into(), partition: 0, offset: 0 }];
+        it.site.admin().await.set_group_offsets("group", &offset).await.unwrap();
+        it.take(Step::Wait).await;
+        it.start_empty_cluster().await;
+        // The lost cluster allowed longer metadata than the new one.
+        it.objects.with_objects(|all| {
+            for (_, bytes) in all.iter_mut().filter(|it| it.0.ends_with(".backup")) {
+                let mut backup = metadata::remote::backup::Backup::decode(bytes).unwrap();
+                backup.groups.iter_mut().for_each(|it| it.offsets[0].metadata = "x".repeat(5_000));
+                *bytes = backup.encode().into();
+            }
+        });
+        it.repeat(&options).await;
+        assert_eq!(it.committed().await.len(), 1);
+        it.site.admin().await.delete_group("group").await.unwrap();
+
+        let refused = it.restore_with(&options).await;
+        assert!(matches!(refused, Err(RestoreError::InDoubt { .. })), "{refused:?}");
+        assert!(it.committed().await.is_empty());
+    });
+}
