@@ -156,6 +156,7 @@ impl From<ObjectError> for RestoreError {
 
 /// The state of one restore.
 struct Restore<'a> {
+    cluster: &'a Cluster,
     admin: Admin,
     store: StoreReader<'a>,
     options: &'a RestoreOptions,
@@ -166,6 +167,8 @@ struct Restore<'a> {
     existing: BTreeMap<TopicId, String>,
     /// The new cluster's markers for the selected topics.
     markers: BTreeMap<TopicId, markers::TopicMarker>,
+    /// For each partition, the end of the records that have leader epochs of the lost cluster.
+    lost_ends: BTreeMap<TopicPartition, i64>,
     report: RestoreReport,
 }
 
@@ -185,8 +188,19 @@ pub async fn restore(
         let message = "the new cluster uses an older format level; run 'corelog cluster finalize'";
         return Err(RestoreError::Options(message.to_owned()));
     }
-    let (existing, markers, report) = Default::default();
-    let mut this = Restore { admin, store, options, on_event, own_id, existing, markers, report };
+    let (existing, markers, lost_ends, report) = Default::default();
+    let mut this = Restore {
+        cluster,
+        admin,
+        store,
+        options,
+        on_event,
+        own_id,
+        existing,
+        markers,
+        lost_ends,
+        report,
+    };
     let (mut source, mut settings, mut topics) = this.survey().await?;
     this.check_same_store().await?;
     let (rivals, has_waited) = this.until_stopped(&source, &topics).await?;
@@ -202,9 +216,13 @@ pub async fn restore(
     }
     let planned = this.plan_topics(&source, topics).await?;
     this.restore_settings(&settings).await?;
-    let ends = this.create_topics(planned).await?;
+    let mut ends = this.create_topics(planned).await?;
     if !options.dry_run {
-        this.until_recovered().await?;
+        // It is not known yet where these end, so a group's offset could be beyond the end.
+        let offline = this.until_recovered().await?;
+        for it in this.report.partitions.iter().filter(|it| offline.contains(&it.topic)) {
+            ends.remove(&it.partition);
+        }
         this.abort_lost_transactions().await;
     }
     this.compare_with_leaders().await?;

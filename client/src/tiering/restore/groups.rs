@@ -64,7 +64,7 @@ impl Restore<'_> {
                     "the offsets of {count} groups, which did not fit into their broker's backup"
                 )
             }));
-            for offset in group.offsets.iter().filter(|it| restored.contains_key(&it.partition)) {
+            for offset in group.offsets.iter().filter(|it| ends.contains_key(&it.partition)) {
                 let known = groups.entry(&group.id).or_default().entry(offset.partition);
                 let known = known.or_insert(offset);
                 if offset.commit_ms > known.commit_ms {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use inspect::tiering::TieringQuery;
+use protocol::{PartitionIndex, TopicPartition};
 
 use super::{Restore, RestoreError, RestoreEvent};
 use crate::ClientError;
@@ -21,8 +22,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const ERRORS_SHOWN: usize = 10;
 
 impl Restore<'_> {
-    /// Waits until the leaders have recovered the restored partitions from the store.
-    pub(super) async fn until_recovered(&mut self) -> Result<(), RestoreError> {
+    /// Asks a partition's leader where the leader epochs up to `epoch` end. `None` if that fails.
+    pub(super) async fn epoch_end(&self, topic: &str, partition: i32, epoch: i32) -> Option<i64> {
+        let view = self.cluster.topic(topic).await.ok()?;
+        let leader = view.partitions.iter().find(|it| it.index == partition)?.leader?;
+        let peer = self.cluster.peer(leader).await.ok()?;
+        peer.epoch_end((topic, partition), epoch).await.ok()?
+    }
+
+    /// Waits until the leaders have recovered the restored partitions from the store. Returns the
+    /// topics that are still offline after a timeout.
+    pub(super) async fn until_recovered(&mut self) -> Result<BTreeSet<String>, RestoreError> {
         let world = self.store.world;
         let names: BTreeSet<&str> = self.report.partitions.iter().map(|it| &*it.topic).collect();
         let query = TieringQuery { topic: None, problems_only: true };
@@ -46,7 +56,7 @@ impl Restore<'_> {
             if pending.is_empty() {
                 // A leader begins to serve shortly after its recovery has been committed.
                 world.sleep(POLL_INTERVAL).await;
-                return Ok(());
+                return Ok(BTreeSet::new());
             }
             (self.on_event)(RestoreEvent::Recovering(pending.len()));
             if pending.len() < fewest || error.is_none() {
@@ -56,9 +66,10 @@ impl Restore<'_> {
                 if world.now().since(progressed_at) >= RECOVERY_TIMEOUT {
                     let count = pending.len();
                     self.report.left_out.push(format!(
-                        "{count} partitions are still offline, and their leaders keep trying: {error}"
+                        "{count} partitions are still offline, and their leaders keep trying; \
+                         repeat the command for the groups' offsets in their topics: {error}"
                     ));
-                    return Ok(());
+                    return Ok(pending.into_iter().map(|it| it.0).collect());
                 }
                 if shown.len() < ERRORS_SHOWN && shown.insert(error.clone()) {
                     (self.on_event)(RestoreEvent::Retrying(error));
@@ -75,40 +86,54 @@ impl Restore<'_> {
         let with_records = partitions.iter().filter(|it| !it.offsets.is_empty());
         let deadline = world.now() + ABORT_TIMEOUT;
         for topic in BTreeSet::from_iter(with_records.map(|it| &*it.topic)) {
-            while let Err(error) = self.abort_unknown_transactions(topic).await {
-                if world.now() >= deadline {
-                    self.report.left_out.push(format!(
-                        "topic {topic} may have open transactions of the lost cluster, which \
+            let problem = loop {
+                match self.abort_unknown_transactions(topic).await {
+                    Ok(0) => break None,
+                    Ok(count) => {
+                        break Some(format!(
+                            "topic {topic} has {count} hanging transactions that may be this cluster's \
+                         own, and were not aborted; see 'corelog transaction hanging'"
+                        ));
+                    }
+                    Err(error) if world.now() >= deadline => {
+                        break Some(format!(
+                            "topic {topic} may have open transactions of the lost cluster, which \
                          repeating the command aborts: {error}"
-                    ));
-                    break;
+                        ));
+                    }
+                    Err(_) => world.sleep(POLL_INTERVAL).await,
                 }
-                world.sleep(POLL_INTERVAL).await;
-            }
+            };
+            self.report.left_out.extend(problem);
         }
     }
 
     /// Aborts the open transactions in `topic` whose producer id no transaction coordinator has,
     /// and the hanging ones of other producers, which a quorum recovery can leave. Those that began
     /// after the restored records stay open: an unclean election may have lost their commit markers.
-    async fn abort_unknown_transactions(&self, topic: &str) -> Result<(), ClientError> {
+    /// Returns their number.
+    async fn abort_unknown_transactions(&self, topic: &str) -> Result<usize, ClientError> {
         let id = self.admin.describe_topic(topic).await?.id();
         let mut open = self.admin.open_transactions(topic).await?;
-        if let Some(ends) = self.markers.get(&id).and_then(|it| it.restored_ends.as_ref()) {
-            let end = |index: i32| ends.get(usize::try_from(index).ok()?);
-            open.retain(|it| end(it.partition.1).is_some_and(|end| it.start_offset < *end));
-        }
         if open.is_empty() {
-            return Ok(());
+            return Ok(0);
         }
         let known = self.admin.list_transactions().await?;
         let known = BTreeSet::from_iter(known.iter().map(|it| it.producer_id));
         let hanging = self.admin.hanging_transactions(Some(topic), IDLE_MIN).await?;
-        for it in open.iter().filter(|it| !known.contains(&it.producer_id) || hanging.contains(it))
-        {
-            self.admin.abort_hanging(it).await?;
+        open.retain(|it| !known.contains(&it.producer_id) || hanging.contains(it));
+        let marked = self.markers.get(&id).and_then(|it| it.restored_ends.as_ref());
+        let restored_end = |index: i32| {
+            let partition = TopicPartition { topic: id, index: PartitionIndex::new(index)? };
+            let marked = marked.and_then(|ends| ends.get(usize::try_from(index).ok()?));
+            marked.max(self.lost_ends.get(&partition)).copied()
+        };
+        for it in Vec::from_iter(
+            open.extract_if(.., |it| Some(it.start_offset) < restored_end(it.partition.1)),
+        ) {
+            self.admin.abort_hanging(&it).await?;
         }
-        Ok(())
+        Ok(open.len())
     }
 
     /// Corrects the report where a leader has less than the store showed. The objects have then

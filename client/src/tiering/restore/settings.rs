@@ -236,7 +236,7 @@ impl Restore<'_> {
     async fn restore_configs(&mut self, settings: &Settings) -> Result<(), RestoreError> {
         let mode = if self.options.dry_run { Mode::Validate } else { Mode::Apply };
         // A quorum recovery may have undone what the markers of an earlier generation list.
-        let generation = self.generation().await?.unwrap_or_default();
+        let generation = self.generation().await?.map_or("unknown".to_owned(), |it| it.to_string());
         let directory = markers::key(&self.own_id, &format!("settings/{generation}"));
         let done: Vec<((), Vec<Name>)> = self.read_markers(&directory, |_| Some(())).await?;
         let done = BTreeSet::from_iter(done.into_iter().flat_map(|it| it.1));

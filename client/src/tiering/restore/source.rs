@@ -76,8 +76,7 @@ impl Restore<'_> {
             )));
         }
         // The outdated passwords and settings would be there first, and would be kept.
-        let end = if self.options.key.is_some() { FINISHED_WITH_SECRETS } else { FINISHED };
-        let unfinished = self.unfinished_restores(&self.own_id, end).await?;
+        let unfinished = self.unfinished_restores(&self.own_id).await?;
         if let Some(newer) = successors.iter().find(|it| unfinished.contains(*it))
             && self.options.topics.is_empty()
         {
@@ -119,13 +118,10 @@ impl Restore<'_> {
         self.write_marker(&key, &()).await
     }
 
-    /// The lost clusters whose full restore into the cluster `id` has begun, and has no marker in
-    /// the directory `end`.
-    async fn unfinished_restores(
-        &self,
-        id: &str,
-        end: &str,
-    ) -> Result<BTreeSet<String>, ReadError> {
+    /// The lost clusters whose full restore into the cluster `id` has begun and not finished. If this
+    /// restore has a key, one that left out the secrets counts too.
+    async fn unfinished_restores(&self, id: &str) -> Result<BTreeSet<String>, ReadError> {
+        let end = if self.options.key.is_some() { FINISHED_WITH_SECRETS } else { FINISHED };
         let list = async |directory: &str| {
             let name = |it: &str| Some(it.to_owned());
             let all = self.read_markers::<_, ()>(&markers::key(id, directory), name).await?;
@@ -141,8 +137,9 @@ impl Restore<'_> {
         if *id == self.own_id {
             return Ok(());
         }
-        let unfinished = self.unfinished_restores(id, FINISHED).await?.into_iter();
-        let mut problems = BTreeMap::from_iter(unfinished.map(|it| (it, "did not finish")));
+        let unfinished = self.unfinished_restores(id).await?.into_iter();
+        let mut problems =
+            BTreeMap::from_iter(unfinished.map(|it| (it, "did not finish or lacked the key")));
         let interval_ms = backups.iter().map(|it| it.interval_ms).max().unwrap_or(0);
         let (directory, original) = (markers::key(id, "times"), |name: &str| Some(name.to_owned()));
         for (original, changed_ms) in self.read_markers::<_, i64>(&directory, original).await? {

@@ -52,7 +52,7 @@ pub(super) struct PlannedTopic {
 struct Examined {
     restored: RestoredPartition,
     offsets: Range<i64>,
-    /// The end of the segments that have no records of a restored cluster.
+    /// An offset below which there are no records of a restored cluster.
     old_end: i64,
     /// The offsets that were in the store and no longer are.
     lost: Vec<Range<i64>>,
@@ -291,7 +291,7 @@ impl Restore<'_> {
         let examined =
             stream::iter(all.collect::<Vec<_>>()).map(examine).buffered(CONCURRENT_PARTITIONS);
         let mut examined = examined.try_collect::<Vec<_>>().await?.into_iter();
-        let plan = |FoundTopic { backup, has_successor, markers, .. }: FoundTopic| {
+        let mut plan = |FoundTopic { backup, has_successor, markers, .. }: FoundTopic| {
             let TopicBackup { id, name, replication_factor, configs, partitions } = backup;
             let (mut restored, mut all, mut left_out) = (Vec::new(), Vec::new(), Vec::new());
             let own: Vec<_> = examined.by_ref().take(partitions.len()).collect();
@@ -300,17 +300,7 @@ impl Restore<'_> {
             let was_restored = self.existing.contains_key(&id) || has_successor;
             let end = |it: &Examined| if was_restored { it.old_end } else { it.offsets.end };
             let mut old_ends = Vec::from_iter(own.iter().map(end));
-            // A new snapshot of a compacted topic no longer shows where the lost cluster's records
-            // end. The marker does, unless another cluster has added records before this one.
-            if let Some(marker) = self.markers.get(&id).filter(|_| self.existing.contains_key(&id))
-                && is_compacted(&configs)
-                && source.successors == [self.own_id.as_str()]
-            {
-                for (end, it) in old_ends.iter_mut().zip(&own) {
-                    *end = if *end > it.offsets.start { *end } else { i64::MAX };
-                }
-                marker.lower(&mut old_ends);
-            }
+            self.lost_ends.extend(partitions_of(id).zip(own.iter().map(|it| it.old_end)));
             markers.iter().for_each(|it| it.lower(&mut old_ends));
             for (partition, it) in partitions_of(id).zip(own) {
                 let Examined { offsets, mut lost, .. } = it;
@@ -342,7 +332,7 @@ impl Restore<'_> {
             Ok(PlannedTopic { restored, offsets: all, old_ends, left_out })
         };
         let (mut planned, outcomes) =
-            (Vec::new(), topics.into_iter().map(plan).collect::<Vec<_>>());
+            (Vec::new(), topics.into_iter().map(&mut plan).collect::<Vec<_>>());
         for outcome in outcomes {
             match outcome {
                 Ok(topic) => planned.push(topic),
@@ -364,8 +354,9 @@ impl Restore<'_> {
         let restored =
             RestoredPartition { leader_epoch: known.leader_epoch, ..RestoredPartition::default() };
         let mut it = Examined { restored, offsets: 0..0, old_end: 0, lost: Vec::new() };
+        // A restore gives a partition a higher leader epoch than this.
+        let limit = known.leader_epoch.get().saturating_add(LEADER_EPOCH_STEP);
         let old_end = |segments: &[RemoteSegment], start| {
-            let limit = known.leader_epoch.get().saturating_add(LEADER_EPOCH_STEP);
             segments
                 .iter()
                 .take_while(|it| it.last_epoch <= limit)
@@ -409,7 +400,12 @@ impl Restore<'_> {
         {
             it.restored.leader_epoch = it.restored.leader_epoch.max(key.leader_epoch);
             let usable = complete_segments(&self.store, id, &log).await?;
-            it.old_end = old_end(usable, log.start());
+            // The new cluster's snapshots mix its records with the restored ones.
+            let of_leader = match self.existing.contains_key(&id.topic) {
+                true => self.epoch_end(&topic.name, id.index.get(), limit).await,
+                false => None,
+            };
+            it.old_end = of_leader.unwrap_or_else(|| old_end(usable, log.start()));
             it.offsets = log.start()..usable.last().map_or(log.start(), |it| it.name.end);
             it.lost.extend((it.offsets.end < log.next()).then_some(it.offsets.end..log.next()));
         }

@@ -1,11 +1,24 @@
 //! Corelog's RestoreTieredTopic API.
 
+use protocol::kafka::offset_for_leader_epoch::OffsetForLeaderPartition;
 use protocol::kafka::restore_tiered_topic::RestoreTieredTopicRequest;
 
 use super::super::{ClientError, Peer};
 use super::{Reply, check_error_code};
 
 impl Peer {
+    /// Returns the offset at which the leader epochs up to `leader_epoch` end in a partition that
+    /// this broker leads (KIP-101), or `None` if the broker does not say.
+    pub(crate) async fn epoch_end(
+        &self,
+        (topic, partition): (&str, i32),
+        leader_epoch: i32,
+    ) -> Result<Option<i64>, ClientError> {
+        let query = OffsetForLeaderPartition { partition, current_leader_epoch: -1, leader_epoch };
+        let found = crate::wire::epochs::epoch_ends(self.kafka()?, &[(topic, query)]).await?.pop();
+        Ok(found.and_then(Result::ok).map(|it| it.1).filter(|it| *it >= 0))
+    }
+
     /// Sends an encoded controller command.
     pub(crate) async fn restore_tiered_topic(&self, command: &[u8]) -> Result<(), ClientError> {
         let shared = &self.kafka()?.shared;
