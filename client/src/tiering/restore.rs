@@ -126,8 +126,8 @@ pub enum RestoreError {
     /// The same topics are being restored into the cluster with this id.
     #[error("the same topics are being restored into cluster {0}; only one cluster can have them")]
     Concurrent(String),
-    /// An earlier restore may have created these items, and the operator may have deleted or changed
-    /// them since. The options do not say what to do with them.
+    /// An earlier restore may have created these items, and the operator may have deleted or
+    /// changed them since. The options do not say what to do with them.
     #[error(
         "an earlier restore began to restore the following. Either it did not get to them, or they \
          have been deleted, changed or lost since:\n  {}\nTo restore them, repeat the command with \
@@ -167,8 +167,10 @@ struct Restore<'a> {
     existing: BTreeMap<TopicId, String>,
     /// The new cluster's markers for the selected topics.
     markers: BTreeMap<TopicId, markers::TopicMarker>,
-    /// For each partition, the end of the records that have leader epochs of the lost cluster.
-    lost_ends: BTreeMap<TopicPartition, i64>,
+    /// For each partition, the last leader epoch that the lost cluster is known to have had.
+    lost_epochs: BTreeMap<TopicPartition, i32>,
+    /// The restored topics whose leaders load a snapshot.
+    compacted: BTreeSet<TopicId>,
     report: RestoreReport,
 }
 
@@ -188,7 +190,7 @@ pub async fn restore(
         let message = "the new cluster uses an older format level; run 'corelog cluster finalize'";
         return Err(RestoreError::Options(message.to_owned()));
     }
-    let (existing, markers, lost_ends, report) = Default::default();
+    let (existing, markers, lost_epochs, compacted, report) = Default::default();
     let mut this = Restore {
         cluster,
         admin,
@@ -198,7 +200,8 @@ pub async fn restore(
         own_id,
         existing,
         markers,
-        lost_ends,
+        lost_epochs,
+        compacted,
         report,
     };
     let (mut source, mut settings, mut topics) = this.survey().await?;
@@ -223,6 +226,7 @@ pub async fn restore(
         for it in this.report.partitions.iter().filter(|it| offline.contains(&it.topic)) {
             ends.remove(&it.partition);
         }
+        this.confirm_ends(&mut ends).await;
         this.abort_lost_transactions().await;
     }
     this.compare_with_leaders().await?;
@@ -323,12 +327,14 @@ impl Restore<'_> {
     ) -> Result<(), RestoreError> {
         let topics::PlannedTopic { restored, offsets, old_ends, left_out } = topic;
         let (id, name) = (restored.id, restored.name.clone());
+        let epochs = Vec::from_iter(restored.partitions.iter().map(|it| it.leader_epoch.get()));
+        let new_ends = || offsets.iter().map(|it| it.offsets.end).collect();
         let has_succeeded = if self.options.dry_run {
             self.is_valid(restored).await?
         } else {
-            // With its earlier nonce, the groups' offsets in a deleted topic would count as restored.
+            // With the earlier nonce, the offsets in a deleted topic would count as restored.
             if self.markers.contains_key(&id) && !self.existing.contains_key(&id) {
-                self.mark_created(id, offsets.iter().map(|it| it.offsets.end).collect()).await?;
+                self.mark_created(id, new_ends(), Some(epochs.clone())).await?;
             }
             let outcome = self.admin.restore_tiered_topic(restored).await;
             refused.extend(in_doubt::is_refused(&outcome).then(|| id.to_string()));
@@ -337,9 +343,9 @@ impl Restore<'_> {
         if has_succeeded {
             if self.existing.contains_key(&id) {
                 self.report.notes.push(format!("topic {name} is already restored"));
-                self.mark_created(id, old_ends.clone()).await?;
+                self.mark_created(id, old_ends.clone(), None).await?;
             } else {
-                self.mark_created(id, offsets.iter().map(|it| it.offsets.end).collect()).await?;
+                self.mark_created(id, new_ends(), Some(epochs.clone())).await?;
             }
             self.report.topics += 1;
             ends.extend(offsets.iter().map(|it| it.partition).zip(old_ends));

@@ -74,7 +74,7 @@ impl Item {
             Self::Quota => admin.alter_quotas(&entity(), &[(QUOTA.into(), None)]).await,
             Self::Acl => admin.delete_acls(&[AclFilter::default()]).await.map(drop),
             Self::Topic => {
-                // A topic that can still be undeleted keeps its id, which a restore then cannot use.
+                // A topic that can still be undeleted keeps its id, which a restore cannot use.
                 let at_once = changes(&[("delete.topic.retention.ms", "0")]);
                 admin.alter_cluster_configs(None, &at_once).await?;
                 admin.delete_topic(NAME).await.map(drop)

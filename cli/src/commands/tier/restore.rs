@@ -45,8 +45,8 @@ pub(crate) struct RestoreArgs {
     /// may have deleted them since. Can be repeated.
     #[arg(long, value_name = "KIND", value_parser = item_kind())]
     restore_in_doubt: Vec<ItemKind>,
-    /// Leave out the items of this kind that an interrupted restore has left in doubt, although they
-    /// may never have been restored. Can be repeated.
+    /// Leave out the items of this kind that an interrupted restore has left in doubt, although
+    /// they may never have been restored. Can be repeated.
     #[arg(long, value_name = "KIND", value_parser = item_kind())]
     skip_in_doubt: Vec<ItemKind>,
     /// Only print what would be restored.

@@ -1,8 +1,8 @@
 //! Records what a restore is about to change (`docs/internals/format.md`, section 9.6).
 //!
-//! A change to the cluster and the marker that records it are not atomic. If a restore stops between
-//! the two, the next one cannot tell a missing ACL that was never created from one that the operator
-//! has revoked. Such an item is in doubt, and only the operator can decide about it.
+//! A change to the cluster and the marker that records it are not atomic. If a restore stops
+//! between the two, the next one cannot tell a missing ACL that was never created from one that the
+//! operator has revoked. Such an item is in doubt, and only the operator can decide about it.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use inspect::tiering::TieringQuery;
+use metadata::recovery::LEADER_EPOCH_STEP;
 use protocol::{PartitionIndex, TopicPartition};
 
+use super::groups::Ends;
 use super::{Restore, RestoreError, RestoreEvent};
-use crate::ClientError;
+use crate::{ClientError, OffsetQuery, TopicView};
 
 /// How long to wait for leaders if none of them finishes a partition and one reports an error.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -16,18 +18,71 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a producer of this cluster must be idle before its transaction counts as hanging. A
 /// restore can be repeated while producers run, and must not abort their transactions.
 const IDLE_MIN: Duration = Duration::from_secs(30);
+/// How long to wait for leaders to say where the restored records end, if none does.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How many different errors are shown while waiting.
 const ERRORS_SHOWN: usize = 10;
 
 impl Restore<'_> {
-    /// Asks a partition's leader where the leader epochs up to `epoch` end. `None` if that fails.
-    pub(super) async fn epoch_end(&self, topic: &str, partition: i32, epoch: i32) -> Option<i64> {
-        let view = self.cluster.topic(topic).await.ok()?;
-        let leader = view.partitions.iter().find(|it| it.index == partition)?.leader?;
-        let peer = self.cluster.peer(leader).await.ok()?;
-        peer.epoch_end((topic, partition), epoch).await.ok()?
+    /// Asks a partition's leader for the first offset that was written after a restore of records
+    /// up to the leader epoch `epoch`. `None` if it has had no such restore.
+    async fn restored_end(
+        &self,
+        view: &TopicView,
+        (topic, partition): (&str, i32),
+        epoch: i32,
+    ) -> Result<Option<i64>, ClientError> {
+        let leader = view.partitions.iter().find(|it| it.index == partition);
+        let no_leader = || ClientError::NoLeader { topic: topic.to_owned(), partition };
+        let leader = leader.and_then(|it| it.leader).ok_or_else(no_leader)?;
+        let epoch = epoch.saturating_add(LEADER_EPOCH_STEP);
+        self.cluster.peer(leader).await?.epoch_end((topic, partition), epoch).await
+    }
+
+    /// Lowers the `ends` of compacted topics to what their leaders have loaded, which is less than
+    /// the plan if a snapshot was corrupt. Removes and reports a topic whose leaders do not say.
+    pub(super) async fn confirm_ends(&mut self, ends: &mut Ends) {
+        let (world, mut failures) = (self.store.world, Vec::new());
+        let mut deadline = world.now() + CONFIRM_TIMEOUT;
+        for all in self.report.partitions.chunk_by(|a, b| a.partition.topic == b.partition.topic) {
+            let (topic, id) = (&*all[0].topic, all[0].partition.topic);
+            let asked = all.iter().map(|it| it.partition);
+            let asked = Vec::from_iter(asked.filter(|it| ends.get(it).is_some_and(|end| *end > 0)));
+            if asked.is_empty() || !self.compacted.contains(&id) {
+                continue;
+            }
+            let attempt = async || {
+                let (view, mut found) = (self.admin.describe_topic(topic).await?, Vec::new());
+                for it in &asked {
+                    let end =
+                        self.restored_end(&view, (topic, it.index.get()), self.lost_epochs[it]);
+                    found.extend(end.await?.map(|end| (*it, end.min(ends[it]))));
+                }
+                Ok::<_, ClientError>(found)
+            };
+            let outcome = loop {
+                match attempt().await {
+                    Err(_) if world.now() < deadline => world.sleep(POLL_INTERVAL).await,
+                    outcome => break outcome,
+                }
+            };
+            match outcome {
+                Ok(found) => {
+                    ends.extend(found);
+                    deadline = world.now() + CONFIRM_TIMEOUT;
+                }
+                Err(error) => {
+                    ends.retain(|it, _| it.topic != id);
+                    failures.push(format!(
+                        "the groups' offsets in topic {topic}, if this run had any to restore; \
+                         repeat the command: {error}"
+                    ));
+                }
+            }
+        }
+        self.report.left_out.extend(failures);
     }
 
     /// Waits until the leaders have recovered the restored partitions from the store. Returns the
@@ -92,13 +147,13 @@ impl Restore<'_> {
                     Ok(count) => {
                         break Some(format!(
                             "topic {topic} has {count} hanging transactions that may be this cluster's \
-                         own, and were not aborted; see 'corelog transaction hanging'"
+                             own, and were not aborted; see 'corelog transaction hanging'"
                         ));
                     }
                     Err(error) if world.now() >= deadline => {
                         break Some(format!(
                             "topic {topic} may have open transactions of the lost cluster, which \
-                         repeating the command aborts: {error}"
+                             repeating the command aborts: {error}"
                         ));
                     }
                     Err(_) => world.sleep(POLL_INTERVAL).await,
@@ -109,11 +164,11 @@ impl Restore<'_> {
     }
 
     /// Aborts the open transactions in `topic` whose producer id no transaction coordinator has,
-    /// and the hanging ones of other producers, which a quorum recovery can leave. Those that began
-    /// after the restored records stay open: an unclean election may have lost their commit markers.
-    /// Returns their number.
+    /// and the hanging ones of other producers, which a quorum recovery can leave. Returns the
+    /// number of those that began after the restored records. They stay open, because an unclean
+    /// election may have lost their commit markers.
     async fn abort_unknown_transactions(&self, topic: &str) -> Result<usize, ClientError> {
-        let id = self.admin.describe_topic(topic).await?.id();
+        let view = self.admin.describe_topic(topic).await?;
         let mut open = self.admin.open_transactions(topic).await?;
         if open.is_empty() {
             return Ok(0);
@@ -122,18 +177,30 @@ impl Restore<'_> {
         let known = BTreeSet::from_iter(known.iter().map(|it| it.producer_id));
         let hanging = self.admin.hanging_transactions(Some(topic), IDLE_MIN).await?;
         open.retain(|it| !known.contains(&it.producer_id) || hanging.contains(it));
-        let marked = self.markers.get(&id).and_then(|it| it.restored_ends.as_ref());
-        let restored_end = |index: i32| {
-            let partition = TopicPartition { topic: id, index: PartitionIndex::new(index)? };
-            let marked = marked.and_then(|ends| ends.get(usize::try_from(index).ok()?));
-            marked.max(self.lost_ends.get(&partition)).copied()
-        };
-        for it in Vec::from_iter(
-            open.extract_if(.., |it| Some(it.start_offset) < restored_end(it.partition.1)),
-        ) {
-            self.admin.abort_hanging(&it).await?;
+        let epochs = self.markers.get(&view.id()).and_then(|it| it.epochs.as_ref());
+        let mut kept = 0;
+        for it in &open {
+            let index = it.partition.1;
+            let marked = epochs.and_then(|all| all.get(usize::try_from(index).ok()?));
+            let id =
+                PartitionIndex::new(index).map(|index| TopicPartition { topic: view.id(), index });
+            let is_restored = match marked.or_else(|| self.lost_epochs.get(&id?)) {
+                None => false,
+                Some(epoch) => match self.restored_end(&view, (topic, index), *epoch).await? {
+                    None => marked.is_some(),
+                    // Once the restored records are deleted, the end is the log start offset.
+                    Some(end) => {
+                        let start = self.admin.list_offset(topic, index, OffsetQuery::Earliest);
+                        it.start_offset < end && start.await?.offset.is_some_and(|it| it < end)
+                    }
+                },
+            };
+            match is_restored {
+                true => self.admin.abort_hanging(it).await?,
+                false => kept += 1,
+            }
         }
-        Ok(open.len())
+        Ok(kept)
     }
 
     /// Corrects the report where a leader has less than the store showed. The objects have then

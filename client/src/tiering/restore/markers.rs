@@ -30,9 +30,9 @@ pub(super) struct TopicMarker {
     pub(super) nonce: u64,
     /// For each partition, the first offset that the cluster may have written itself.
     pub(super) ends: Vec<i64>,
-    /// For each partition, the end of the restored records, which may include some that the cluster
-    /// had written before it lost the topic. `None` if the marker was written by a later restore.
-    pub(super) restored_ends: Option<Vec<i64>>,
+    /// For each partition, the last leader epoch of the restored records. They may include some of
+    /// another restored cluster. `None` if the marker was written by a later restore.
+    pub(super) epochs: Option<Vec<i32>>,
 }
 
 fn checksum_line(json: &[u8]) -> String {
@@ -176,14 +176,14 @@ impl Restore<'_> {
         &mut self,
         topic: TopicId,
         mut ends: Vec<i64>,
+        epochs: Option<Vec<i32>>,
     ) -> Result<(), ReadError> {
-        let restored_ends = (!self.existing.contains_key(&topic)).then(|| ends.clone());
         match self.markers.get(&topic) {
             Some(_) if self.existing.contains_key(&topic) => return Ok(()),
             Some(earlier) => earlier.lower(&mut ends),
             None => {}
         }
-        let marker = TopicMarker { nonce: self.store.world.random(), ends, restored_ends };
+        let marker = TopicMarker { nonce: self.store.world.random(), ends, epochs };
         self.write_marker(&key(&self.own_id, &format!("topics/{topic}")), &marker).await?;
         self.markers.insert(topic, marker);
         Ok(())

@@ -188,8 +188,8 @@ impl Restore<'_> {
         Ok(reports.into_iter().filter_map(|it| Some(generation(it.1.ok()?.metadata_offset))).max())
     }
 
-    /// Whether an earlier run has finished a step, and no quorum recovery can have undone that since.
-    /// Repeating it would undo what the operator has changed, and give back access that was revoked.
+    /// Whether an earlier run has finished a step, and no quorum recovery can have undone that.
+    /// Repeating it would undo the operator's changes, and give back access that was revoked.
     async fn is_done(&mut self, step: &str) -> Result<bool, RestoreError> {
         // The markers of an older release have no generation.
         let decode = |bytes: &[u8]| Ok(markers::decode::<Option<u32>>(bytes).ok().flatten());
@@ -350,8 +350,8 @@ impl Restore<'_> {
         Ok(self.withdraw(intent, &refused).await?)
     }
 
-    /// Fails instead of leaving out ACLs that the operator has not asked to skip, because the topics
-    /// could then be open to everyone.
+    /// Fails instead of leaving out ACLs that the operator has not asked to skip, because the
+    /// topics could then be open to everyone.
     async fn restore_acls(&mut self, acls: &[Acl]) -> Result<(), RestoreError> {
         // Also tests the permission, and whether the cluster has an authorizer, in a dry run.
         let existing = self.admin.list_acls(&metadata::acl::AclFilter::default()).await;

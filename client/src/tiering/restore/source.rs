@@ -100,7 +100,7 @@ impl Restore<'_> {
         Ok(Source { newest, backups, others, successors })
     }
 
-    /// Records that this restore is about to change the cluster, for a later restore of that cluster.
+    /// Records that this restore is about to change the cluster, for a later restore of it.
     pub(super) async fn mark_time(&self) -> Result<(), ReadError> {
         if self.report.cluster_id == self.own_id {
             return Ok(());
@@ -118,8 +118,8 @@ impl Restore<'_> {
         self.write_marker(&key, &()).await
     }
 
-    /// The lost clusters whose full restore into the cluster `id` has begun and not finished. If this
-    /// restore has a key, one that left out the secrets counts too.
+    /// The lost clusters whose full restore into the cluster `id` has begun and not finished. If
+    /// this restore has a key, one that left out the secrets counts too.
     async fn unfinished_restores(&self, id: &str) -> Result<BTreeSet<String>, ReadError> {
         let end = if self.options.key.is_some() { FINISHED_WITH_SECRETS } else { FINISHED };
         let list = async |directory: &str| {

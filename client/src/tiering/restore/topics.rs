@@ -297,10 +297,17 @@ impl Restore<'_> {
             let own: Vec<_> = examined.by_ref().take(partitions.len()).collect();
             let own = own.into_iter().collect::<Result<Vec<_>, _>>();
             let own = own.map_err(|error| format!("topic {name}: {error}"))?;
-            let was_restored = self.existing.contains_key(&id) || has_successor;
+            let epochs = partitions.iter().map(|it| it.leader_epoch.get());
+            self.lost_epochs.extend(partitions_of(id).zip(epochs));
+            self.compacted.extend(is_compacted(&configs).then_some(id));
+            // This cluster's snapshots mix its records with the restored ones, so for a compacted
+            // topic only its leaders know the end (see `confirm_ends`).
+            let was_restored = match self.existing.contains_key(&id) {
+                true => !is_compacted(&configs),
+                false => has_successor,
+            };
             let end = |it: &Examined| if was_restored { it.old_end } else { it.offsets.end };
             let mut old_ends = Vec::from_iter(own.iter().map(end));
-            self.lost_ends.extend(partitions_of(id).zip(own.iter().map(|it| it.old_end)));
             markers.iter().for_each(|it| it.lower(&mut old_ends));
             for (partition, it) in partitions_of(id).zip(own) {
                 let Examined { offsets, mut lost, .. } = it;
@@ -400,12 +407,7 @@ impl Restore<'_> {
         {
             it.restored.leader_epoch = it.restored.leader_epoch.max(key.leader_epoch);
             let usable = complete_segments(&self.store, id, &log).await?;
-            // The new cluster's snapshots mix its records with the restored ones.
-            let of_leader = match self.existing.contains_key(&id.topic) {
-                true => self.epoch_end(&topic.name, id.index.get(), limit).await,
-                false => None,
-            };
-            it.old_end = of_leader.unwrap_or_else(|| old_end(usable, log.start()));
+            it.old_end = old_end(usable, log.start());
             it.offsets = log.start()..usable.last().map_or(log.start(), |it| it.name.end);
             it.lost.extend((it.offsets.end < log.next()).then_some(it.offsets.end..log.next()));
         }

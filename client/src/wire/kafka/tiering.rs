@@ -1,5 +1,6 @@
 //! Corelog's RestoreTieredTopic API.
 
+use protocol::ErrorCode;
 use protocol::kafka::offset_for_leader_epoch::OffsetForLeaderPartition;
 use protocol::kafka::restore_tiered_topic::RestoreTieredTopicRequest;
 
@@ -8,7 +9,7 @@ use super::{Reply, check_error_code};
 
 impl Peer {
     /// Returns the offset at which the leader epochs up to `leader_epoch` end in a partition that
-    /// this broker leads (KIP-101), or `None` if the broker does not say.
+    /// this broker leads (KIP-101), or `None` if the partition has no later epoch.
     pub(crate) async fn epoch_end(
         &self,
         (topic, partition): (&str, i32),
@@ -16,7 +17,10 @@ impl Peer {
     ) -> Result<Option<i64>, ClientError> {
         let query = OffsetForLeaderPartition { partition, current_leader_epoch: -1, leader_epoch };
         let found = crate::wire::epochs::epoch_ends(self.kafka()?, &[(topic, query)]).await?.pop();
-        Ok(found.and_then(Result::ok).map(|it| it.1).filter(|it| *it >= 0))
+        let (_, end) = found
+            .unwrap_or(Err(ErrorCode::UnknownServerError))
+            .map_err(|code| ClientError::Rejected { code, message: None })?;
+        Ok((end >= 0).then_some(end))
     }
 
     /// Sends an encoded controller command.
