@@ -27,7 +27,8 @@ mod topics;
 
 pub use in_doubt::ItemKind;
 
-/// How many topics one marker announces, and so how many an interruption can leave in doubt.
+/// Topics are created in batches of this size, each recorded in the store beforehand. An
+/// interruption leaves at most one batch in doubt.
 const TOPICS_PER_INTENT: usize = 16;
 
 /// What to restore.
@@ -221,7 +222,7 @@ pub async fn restore(
     this.restore_settings(&settings).await?;
     let mut ends = this.create_topics(planned).await?;
     if !options.dry_run {
-        // It is not known yet where these end, so a group's offset could be beyond the end.
+        // An offline partition's end offset is unknown, so no group offset is restored for it.
         let offline = this.until_recovered().await?;
         for it in this.report.partitions.iter().filter(|it| offline.contains(&it.topic)) {
             ends.remove(&it.partition);
@@ -332,7 +333,8 @@ impl Restore<'_> {
         let has_succeeded = if self.options.dry_run {
             self.is_valid(restored).await?
         } else {
-            // With the earlier nonce, the offsets in a deleted topic would count as restored.
+            // A topic that is restored a second time needs a new nonce before it exists. Otherwise
+            // a run after an interruption would take its group offsets for already restored.
             if self.markers.contains_key(&id) && !self.existing.contains_key(&id) {
                 self.mark_created(id, new_ends(), Some(epochs.clone())).await?;
             }

@@ -20,7 +20,7 @@ pub const BACKUP_BYTES_MAX: u64 = 512 << 20;
 /// The maximum number of groups in a backup.
 pub const BACKUP_GROUPS_MAX: usize = crate::fields::ITEMS_MAX;
 
-/// How many share groups a backup that is too large still names.
+/// [`Backup::shrink`] truncates the list of share group ids to this length.
 const SHARE_GROUPS_KEPT: usize = 1_000;
 
 const BACKUP_MAGIC: [u8; 8] = *b"CORELOGB";
@@ -201,7 +201,8 @@ impl Backup {
     pub fn shrink(&mut self, bytes_max: usize, groups_max: usize) -> usize {
         let mut groups = std::mem::take(&mut self.groups);
         self.settings.iter_mut().for_each(|it| it.share_groups.truncate(SHARE_GROUPS_KEPT));
-        // An offset in no topic, which older releases ignore, holds the number.
+        // The number of removed groups is stored as an offset with the zero topic id. Older
+        // releases ignore it, so the format needs no new version.
         let partition = TopicPartition { topic: TopicId::ZERO, index: PartitionIndex::ZERO };
         let count = OffsetBackup { partition, offset: 0, commit_ms: 0, metadata: String::new() };
         let mut entry = GroupBackup { id: String::new(), offsets: vec![count] };

@@ -16,11 +16,12 @@ use security::secret::Secret;
 use super::{Schedule, TIERED, changes, new_topic};
 use crate::health::eventually;
 
-/// The name of the topic, the group and the user.
+/// The name of the topic, group and user that these schedules create and later delete.
 pub(super) const NAME: &str = "revocable";
 const CONFIG: &str = "log.cleaner.min.compaction.lag.ms";
 pub(super) const QUOTA: &str = "producer_byte_rate";
-/// Long enough for a request to be applied and for the brokers to learn of it.
+/// How long the restore is suspended after each poll, so that a request that it has just sent takes
+/// effect before it continues.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Something that a lost cluster had, and that the operator deletes in the new one.
@@ -118,7 +119,8 @@ impl Schedule {
         restore(&cluster, &store, options, &|_| {}).await
     }
 
-    /// Restores until the cluster has `item`. Returns false if the restore ends without it.
+    /// Runs a restore, and cancels it as soon as the cluster has `item`. Returns false if the
+    /// restore ends first.
     pub(super) async fn restore_until(&self, item: Item, options: &RestoreOptions) -> bool {
         let (admin, mut restore) = (self.site.admin().await, pin!(self.restore_with(options)));
         while !self.has(&admin, item).await {

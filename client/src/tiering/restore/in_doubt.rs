@@ -11,7 +11,8 @@ use super::{Restore, RestoreError, markers};
 use crate::tiering::ReadError;
 use crate::{ClientError, ErrorCode};
 
-/// How many items one marker lists. Clients choose the names, which may be long.
+/// The most items in one marker object. This keeps the object below the size limit for reading it,
+/// even with the longest group ids.
 const ITEMS_PER_MARKER: usize = 1_000;
 
 /// A kind of item that a restore creates.
@@ -77,7 +78,8 @@ impl Restore<'_> {
         Ok(lists.into_iter().flat_map(|it| it.1).collect())
     }
 
-    /// Must return before the first request that creates one of `items` is sent.
+    /// Records in the store that `items` are about to be created, and when. Await it before sending
+    /// any request that creates one.
     pub(super) async fn begin_change(
         &self,
         kind: ItemKind,
@@ -90,8 +92,8 @@ impl Restore<'_> {
         Ok(intent)
     }
 
-    /// Items that the cluster already has need an intent too, because deleting one must not bring
-    /// back the backup's.
+    /// Lists `items` in the store. Also called for items that the cluster already has, so that a
+    /// later run asks before it restores one that the operator has deleted.
     pub(super) async fn write_intent(
         &self,
         kind: ItemKind,

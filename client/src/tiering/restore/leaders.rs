@@ -18,7 +18,7 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a producer of this cluster must be idle before its transaction counts as hanging. A
 /// restore can be repeated while producers run, and must not abort their transactions.
 const IDLE_MIN: Duration = Duration::from_secs(30);
-/// How long to wait for leaders to say where the restored records end, if none does.
+/// How long failed OffsetForLeaderEpoch requests are retried, counted from the last success.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -26,8 +26,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const ERRORS_SHOWN: usize = 10;
 
 impl Restore<'_> {
-    /// Asks a partition's leader for the first offset that was written after a restore of records
-    /// up to the leader epoch `epoch`. `None` if it has had no such restore.
+    /// Asks a partition's leader where the restored records end, given their last leader epoch
+    /// `epoch`. `None` if the partition has no epoch that is high enough to follow a restore.
     async fn restored_end(
         &self,
         view: &TopicView,
@@ -42,7 +42,7 @@ impl Restore<'_> {
     }
 
     /// Lowers the `ends` of compacted topics to what their leaders have loaded, which is less than
-    /// the plan if a snapshot was corrupt. Removes and reports a topic whose leaders do not say.
+    /// the plan if a snapshot was corrupt. Removes and reports a topic if that query fails.
     pub(super) async fn confirm_ends(&mut self, ends: &mut Ends) {
         let (world, mut failures) = (self.store.world, Vec::new());
         let mut deadline = world.now() + CONFIRM_TIMEOUT;
@@ -188,7 +188,8 @@ impl Restore<'_> {
                 None => false,
                 Some(epoch) => match self.restored_end(&view, (topic, index), *epoch).await? {
                     None => marked.is_some(),
-                    // Once the restored records are deleted, the end is the log start offset.
+                    // If the restored records have been deleted, the leader returns the log start
+                    // offset, which says nothing about where the transaction came from.
                     Some(end) => {
                         let start = self.admin.list_offset(topic, index, OffsetQuery::Earliest);
                         it.start_offset < end && start.await?.offset.is_some_and(|it| it < end)

@@ -43,7 +43,7 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    /// Whether restoring these a second time could undo a revocation.
+    /// Whether there are ACLs or users to restore.
     pub(super) fn grants_access(&self) -> bool {
         !self.acls.is_empty() || !self.credentials.is_empty()
     }
@@ -188,7 +188,7 @@ impl Restore<'_> {
         Ok(reports.into_iter().filter_map(|it| Some(generation(it.1.ok()?.metadata_offset))).max())
     }
 
-    /// Whether an earlier run has finished a step, and no quorum recovery can have undone that.
+    /// Whether an earlier run has finished `step`, with no quorum recovery of the cluster since.
     /// Repeating it would undo the operator's changes, and give back access that was revoked.
     async fn is_done(&mut self, step: &str) -> Result<bool, RestoreError> {
         // The markers of an older release have no generation.
@@ -240,7 +240,7 @@ impl Restore<'_> {
         let directory = markers::key(&self.own_id, &format!("settings/{generation}"));
         let done: Vec<((), Vec<Name>)> = self.read_markers(&directory, |_| Some(())).await?;
         let done = BTreeSet::from_iter(done.into_iter().flat_map(|it| it.1));
-        // What the cluster sets already, and what is to be set.
+        // `added` starts with the settings that the cluster already has; `configs` gets the others.
         let (mut added, mut configs) = (Vec::new(), Vec::new());
         for (resource, operations) in &settings.configs {
             let (target, what) = match resource {
@@ -370,10 +370,10 @@ impl Restore<'_> {
         acls.retain(|it| skipped.is_empty() || !is_in_doubt(it));
         self.report.left_out.extend(skipped);
         self.report.acls = acls.len();
-        // Sending an existing ACL again could undo a revocation since the listing.
+        // Existing ACLs are not sent again: the operator may have deleted one since the listing.
         let present = acls.extract_if(.., |it| existing.contains(it)).map(|it| it.to_string());
         self.write_intent(ItemKind::Acls, present.filter(|it| !attempted.contains(it))).await?;
-        // An interruption must not leave an ACL that allows without those that restrict it.
+        // Create the DENY ACLs first, so that an interruption leaves no ALLOW ACL without them.
         acls.sort_by_key(|it| it.entry.permission != Permission::Deny);
         for acls in acls.chunks(ITEMS_PER_REQUEST).filter(|_| !self.options.dry_run) {
             self.begin_change(ItemKind::Acls, acls.iter().map(Acl::to_string)).await?;

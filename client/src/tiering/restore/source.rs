@@ -75,7 +75,7 @@ impl Restore<'_> {
                  with --topic, or pass --allow-outdated, which {OUTDATED}"
             )));
         }
-        // The outdated passwords and settings would be there first, and would be kept.
+        // A restore keeps existing passwords and settings, so the newer cluster's must come first.
         let unfinished = self.unfinished_restores(&self.own_id).await?;
         if let Some(newer) = successors.iter().find(|it| unfinished.contains(*it))
             && self.options.topics.is_empty()
@@ -100,7 +100,8 @@ impl Restore<'_> {
         Ok(Source { newest, backups, others, successors })
     }
 
-    /// Records that this restore is about to change the cluster, for a later restore of it.
+    /// Records the time of a change to the new cluster. If that cluster is lost too, its restore
+    /// uses the time to tell whether the change was backed up.
     pub(super) async fn mark_time(&self) -> Result<(), ReadError> {
         if self.report.cluster_id == self.own_id {
             return Ok(());
