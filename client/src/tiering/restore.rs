@@ -127,6 +127,13 @@ pub enum RestoreError {
     /// The same topics are being restored into the cluster with this id.
     #[error("the same topics are being restored into cluster {0}; only one cluster can have them")]
     Concurrent(String),
+    /// Since this restore began, someone else has restored or deleted the topic with this name in
+    /// the new cluster.
+    #[error(
+        "topic {0} was restored or deleted in this cluster while this command was running; wait \
+         until any other restore has ended, and repeat the command"
+    )]
+    TopicChanged(String),
     /// An earlier restore may have created these items, and the operator may have deleted or
     /// changed them since. The options do not say what to do with them.
     #[error(
@@ -172,6 +179,8 @@ struct Restore<'a> {
     lost_epochs: BTreeMap<TopicPartition, i32>,
     /// The restored topics whose leaders load a snapshot.
     compacted: BTreeSet<TopicId>,
+    /// The restored topics for which only the leaders know where the lost cluster's records end.
+    unconfirmed: BTreeSet<TopicId>,
     report: RestoreReport,
 }
 
@@ -191,7 +200,7 @@ pub async fn restore(
         let message = "the new cluster uses an older format level; run 'corelog cluster finalize'";
         return Err(RestoreError::Options(message.to_owned()));
     }
-    let (existing, markers, lost_epochs, compacted, report) = Default::default();
+    let (existing, markers, lost_epochs, compacted, unconfirmed, report) = Default::default();
     let mut this = Restore {
         cluster,
         admin,
@@ -203,6 +212,7 @@ pub async fn restore(
         markers,
         lost_epochs,
         compacted,
+        unconfirmed,
         report,
     };
     let (mut source, mut settings, mut topics) = this.survey().await?;
@@ -219,6 +229,7 @@ pub async fn restore(
         this.copy_checkpoints(&topics).await?;
     }
     let planned = this.plan_topics(&source, topics).await?;
+    this.check_topics_unchanged(&planned).await?;
     this.restore_settings(&settings).await?;
     let mut ends = this.create_topics(planned).await?;
     if !options.dry_run {
@@ -227,9 +238,13 @@ pub async fn restore(
         for it in this.report.partitions.iter().filter(|it| offline.contains(&it.topic)) {
             ends.remove(&it.partition);
         }
-        this.confirm_ends(&mut ends).await;
+    }
+    this.confirm_ends(&mut ends).await;
+    this.mark_existing(&ends).await?;
+    if !options.dry_run {
         this.abort_lost_transactions().await;
     }
+    this.report_missing_snapshots();
     this.compare_with_leaders().await?;
     this.restore_groups(&source.backups, &ends).await?;
     let needs_key = settings.needs_key;
@@ -301,6 +316,20 @@ impl Restore<'_> {
         Ok(has_succeeded)
     }
 
+    /// Fails if a topic was created or deleted since the survey. Its plan could then mistake this
+    /// cluster's own records and leader epochs for those of the lost cluster.
+    async fn check_topics_unchanged(
+        &self,
+        planned: &[topics::PlannedTopic],
+    ) -> Result<(), RestoreError> {
+        let ids = BTreeSet::from_iter(self.admin.list_topics().await?.iter().map(|it| it.id));
+        let mut topics = planned.iter().map(|it| &it.restored);
+        match topics.find(|it| ids.contains(&it.id) != self.existing.contains_key(&it.id)) {
+            Some(topic) => Err(RestoreError::TopicChanged(topic.name.clone())),
+            None => Ok(()),
+        }
+    }
+
     async fn create_topics(
         &mut self,
         mut planned: Vec<topics::PlannedTopic>,
@@ -308,6 +337,9 @@ impl Restore<'_> {
         let mut ends = groups::Ends::new();
         while !planned.is_empty() {
             let chunk = Vec::from_iter(planned.drain(..planned.len().min(TOPICS_PER_INTENT)));
+            let checks =
+                chunk.iter().map(|it| self.check_marker(it.restored.id, &it.restored.name));
+            futures_util::future::try_join_all(checks).await?;
             let ids = chunk.iter().map(|it| it.restored.id);
             let new = ids.filter(|id| !self.existing.contains_key(id)).map(|id| id.to_string());
             let intent = self.begin_change(ItemKind::Topics, new).await?;
@@ -336,7 +368,7 @@ impl Restore<'_> {
             // A topic that is restored a second time needs a new nonce before it exists. Otherwise
             // a run after an interruption would take its group offsets for already restored.
             if self.markers.contains_key(&id) && !self.existing.contains_key(&id) {
-                self.mark_created(id, new_ends(), Some(epochs.clone())).await?;
+                self.mark_created((id, &name), new_ends(), Some(epochs.clone())).await?;
             }
             let outcome = self.admin.restore_tiered_topic(restored).await;
             refused.extend(in_doubt::is_refused(&outcome).then(|| id.to_string()));
@@ -345,9 +377,8 @@ impl Restore<'_> {
         if has_succeeded {
             if self.existing.contains_key(&id) {
                 self.report.notes.push(format!("topic {name} is already restored"));
-                self.mark_created(id, old_ends.clone(), None).await?;
             } else {
-                self.mark_created(id, new_ends(), Some(epochs.clone())).await?;
+                self.mark_created((id, &name), new_ends(), Some(epochs)).await?;
             }
             self.report.topics += 1;
             ends.extend(offsets.iter().map(|it| it.partition).zip(old_ends));

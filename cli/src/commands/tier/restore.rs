@@ -112,9 +112,9 @@ pub(super) async fn run(
         RestoreError::Store(error) => {
             CliError::Unfinished(format!("object storage {}: {error}", store.url()))
         }
-        RestoreError::StillRunning(_) | RestoreError::Concurrent(_) => {
-            CliError::Unfinished(error.to_string())
-        }
+        RestoreError::StillRunning(_)
+        | RestoreError::Concurrent(_)
+        | RestoreError::TopicChanged(_) => CliError::Unfinished(error.to_string()),
     })?;
     report.notes.iter().for_each(|note| note!("corelog: {}", printable(note)));
     print_partitions(&report.partitions, args.common.json, out)?;

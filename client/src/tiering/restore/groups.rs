@@ -180,14 +180,18 @@ async fn commit_new(
         Ok(offsets) => offsets,
         Err(error) => return (Err(error), false),
     };
-    for (index, offsets) in offsets.chunks(OFFSETS_PER_REQUEST).enumerate() {
+    for (index, chunk) in offsets.chunks(OFFSETS_PER_REQUEST).enumerate() {
         let (offsets, metadata): (Vec<_>, Vec<_>) =
-            offsets.iter().map(|(offset, metadata)| (offset.clone(), metadata.as_str())).unzip();
+            chunk.iter().map(|(offset, metadata)| (offset.clone(), metadata.as_str())).unzip();
         let outcome = admin.set_group_offsets_with(group, &offsets, &metadata).await;
         if outcome.is_err() {
-            // With most other errors, the request's other partitions have been committed.
-            let may_have_committed =
-                index > 0 || !is_rejected(&outcome, ErrorCode::UnknownMemberId);
+            // With most other errors, the request's other partitions have been committed. With this
+            // one, an earlier attempt whose response was lost may have committed them all.
+            let may_have_committed = index > 0
+                || !is_rejected(&outcome, ErrorCode::UnknownMemberId)
+                || !uncommitted(admin, group, chunk.to_vec())
+                    .await
+                    .is_ok_and(|it| it.len() == chunk.len());
             return (outcome, may_have_committed);
         }
     }

@@ -8,7 +8,7 @@ use metadata::recovery::LEADER_EPOCH_STEP;
 use protocol::{PartitionIndex, TopicPartition};
 
 use super::groups::Ends;
-use super::{Restore, RestoreError, RestoreEvent};
+use super::{Restore, RestoreError, RestoreEvent, RestoredOffsets};
 use crate::{ClientError, OffsetQuery, TopicView};
 
 /// How long to wait for leaders if none of them finishes a partition and one reports an error.
@@ -41,24 +41,26 @@ impl Restore<'_> {
         self.cluster.peer(leader).await?.epoch_end((topic, partition), epoch).await
     }
 
-    /// Lowers the `ends` of compacted topics to what their leaders have loaded, which is less than
-    /// the plan if a snapshot was corrupt. Removes and reports a topic if that query fails.
+    /// Lowers `ends` to where the leaders' logs say that the lost cluster's records end. That is
+    /// below the plan if a snapshot was corrupt, or if another restored cluster has added records.
+    /// Removes and reports a topic if its leaders do not answer.
     pub(super) async fn confirm_ends(&mut self, ends: &mut Ends) {
-        let (world, mut failures) = (self.store.world, Vec::new());
+        let (world, mut partitions) =
+            (self.store.world, std::mem::take(&mut self.report.partitions));
         let mut deadline = world.now() + CONFIRM_TIMEOUT;
-        for all in self.report.partitions.chunk_by(|a, b| a.partition.topic == b.partition.topic) {
-            let (topic, id) = (&*all[0].topic, all[0].partition.topic);
-            let asked = all.iter().map(|it| it.partition);
-            let asked = Vec::from_iter(asked.filter(|it| ends.get(it).is_some_and(|end| *end > 0)));
-            if asked.is_empty() || !self.compacted.contains(&id) {
+        for all in partitions.chunk_by_mut(|a, b| a.partition.topic == b.partition.topic) {
+            let (topic, id) = (all[0].topic.clone(), all[0].partition.topic);
+            let mut asked = Vec::from_iter(all);
+            asked.retain(|it| ends.get(&it.partition).is_some_and(|end| *end > 0));
+            let exists = !self.options.dry_run || self.existing.contains_key(&id);
+            if asked.is_empty() || !exists || !self.unconfirmed.contains(&id) {
                 continue;
             }
             let attempt = async || {
-                let (view, mut found) = (self.admin.describe_topic(topic).await?, Vec::new());
-                for it in &asked {
-                    let end =
-                        self.restored_end(&view, (topic, it.index.get()), self.lost_epochs[it]);
-                    found.extend(end.await?.map(|end| (*it, end.min(ends[it]))));
+                let (view, mut found) = (self.admin.describe_topic(&topic).await?, Vec::new());
+                for it in asked.iter().map(|it| it.partition) {
+                    let epoch = self.lost_epochs[&it];
+                    found.push(self.restored_end(&view, (&topic, it.index.get()), epoch).await?);
                 }
                 Ok::<_, ClientError>(found)
             };
@@ -70,19 +72,67 @@ impl Restore<'_> {
             };
             match outcome {
                 Ok(found) => {
-                    ends.extend(found);
+                    for (partition, found) in asked.into_iter().zip(found) {
+                        let planned = ends[&partition.partition];
+                        ends.insert(
+                            partition.partition,
+                            self.confirm_end(partition, planned, found),
+                        );
+                    }
                     deadline = world.now() + CONFIRM_TIMEOUT;
                 }
                 Err(error) => {
                     ends.retain(|it, _| it.topic != id);
-                    failures.push(format!(
+                    self.report.left_out.push(format!(
                         "the groups' offsets in topic {topic}, if this run had any to restore; \
                          repeat the command: {error}"
                     ));
                 }
             }
         }
-        self.report.left_out.extend(failures);
+        self.report.partitions = partitions;
+    }
+
+    /// Returns the end of the lost cluster's records in `partition`, given the `planned` upper
+    /// bound and the leader's answer. Adds to `partition` the records that only the leader has.
+    fn confirm_end(
+        &mut self,
+        partition: &mut RestoredOffsets,
+        planned: i64,
+        found: Option<i64>,
+    ) -> i64 {
+        let RestoredOffsets { topic, partition, offsets, missing, .. } = partition;
+        match found.map(|it| it.min(planned)) {
+            Some(end) => {
+                for range in missing.iter_mut().filter(|it| it.start >= offsets.end) {
+                    range.start = range.start.max(end);
+                }
+                missing.retain(|it| !it.is_empty());
+                offsets.end = offsets.end.max(end);
+                end
+            }
+            // A cluster's own backup has the partition's current epoch.
+            None if self.report.cluster_id == self.own_id => planned.min(offsets.end),
+            None => {
+                self.report.notes.push(format!(
+                    "partition {} of topic {topic} may have other records than cluster {} had, so \
+                     offsets restored in it are set to 0",
+                    partition.index, self.report.cluster_id
+                ));
+                0
+            }
+        }
+    }
+
+    /// Reports the partitions of compacted topics that had records, and have none restored.
+    pub(super) fn report_missing_snapshots(&mut self) {
+        for RestoredOffsets { topic, partition, offsets, missing, .. } in &self.report.partitions {
+            if self.compacted.contains(&partition.topic) && offsets.end == 0 && !missing.is_empty()
+            {
+                let place = format!("partition {} of topic {topic}", partition.index);
+                self.report.left_out.push(format!("{place}: it has no snapshot"));
+            }
+        }
     }
 
     /// Waits until the leaders have recovered the restored partitions from the store. Returns the
@@ -187,7 +237,7 @@ impl Restore<'_> {
             let is_restored = match marked.or_else(|| self.lost_epochs.get(&id?)) {
                 None => false,
                 Some(epoch) => match self.restored_end(&view, (topic, index), *epoch).await? {
-                    None => marked.is_some(),
+                    None => false,
                     // If the restored records have been deleted, the leader returns the log start
                     // offset, which says nothing about where the transaction came from.
                     Some(end) => {

@@ -16,8 +16,9 @@ use protocol::crc::crc32c;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::groups::Ends;
 use super::topics::FoundTopic;
-use super::{ItemKind, Restore, RestoreError};
+use super::{ItemKind, Restore, RestoreError, partitions_of};
 use crate::tiering::{ObjectReader, ReadError, StoreReader};
 
 /// How many markers are read at a time.
@@ -56,6 +57,10 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError
 /// The key of one of the markers or directories of the cluster `cluster_id`.
 pub(super) fn key(cluster_id: &str, name: &str) -> String {
     format!("restored/{cluster_id}/{name}")
+}
+
+fn topic_key(cluster_id: &str, topic: TopicId) -> String {
+    key(cluster_id, &format!("topics/{topic}"))
 }
 
 impl Restore<'_> {
@@ -170,22 +175,56 @@ impl Restore<'_> {
         Ok(())
     }
 
+    /// Fails if another restore has written the topic's marker since this one read it. The operator
+    /// may have deleted the topic or its groups' offsets after that restore.
+    pub(super) async fn check_marker(
+        &self,
+        topic: TopicId,
+        name: &str,
+    ) -> Result<(), RestoreError> {
+        if self.options.dry_run {
+            return Ok(());
+        }
+        // As in `read_markers`, an empty object is not a marker.
+        let nonce = |bytes: &[u8]| match bytes {
+            [] => Ok(None),
+            _ => decode(bytes).map(|it: TopicMarker| Some(it.nonce)),
+        };
+        let key = topic_key(&self.own_id, topic);
+        let stored = match self.store.read(&key, BACKUP_BYTES_MAX, nonce).await {
+            Err(ReadError::Missing(_)) => None,
+            read => read?,
+        };
+        match stored == self.markers.get(&topic).map(|it| it.nonce) {
+            true => Ok(()),
+            false => Err(RestoreError::TopicChanged(name.to_owned())),
+        }
+    }
+
     /// Writes the marker of a restored topic. `ends` has, for each partition, the first offset at
     /// which the new cluster may append records of its own.
     pub(super) async fn mark_created(
         &mut self,
-        topic: TopicId,
+        (topic, name): (TopicId, &str),
         mut ends: Vec<i64>,
         epochs: Option<Vec<i32>>,
-    ) -> Result<(), ReadError> {
-        match self.markers.get(&topic) {
-            Some(_) if self.existing.contains_key(&topic) => return Ok(()),
-            Some(earlier) => earlier.lower(&mut ends),
-            None => {}
-        }
+    ) -> Result<(), RestoreError> {
+        self.check_marker(topic, name).await?;
+        self.markers.get(&topic).inspect(|earlier| earlier.lower(&mut ends));
         let marker = TopicMarker { nonce: self.store.world.random(), ends, epochs };
-        self.write_marker(&key(&self.own_id, &format!("topics/{topic}")), &marker).await?;
+        self.write_marker(&topic_key(&self.own_id, topic), &marker).await?;
         self.markers.insert(topic, marker);
+        Ok(())
+    }
+
+    /// Writes the markers of the topics in `ends` that an interrupted restore has left without one.
+    pub(super) async fn mark_existing(&mut self, ends: &Ends) -> Result<(), RestoreError> {
+        for (id, name) in self.existing.clone() {
+            let ends = Vec::from_iter(partitions_of(id).map_while(|it| ends.get(&it).copied()));
+            if !ends.is_empty() && !self.markers.contains_key(&id) {
+                self.mark_created((id, &name), ends, None).await?;
+            }
+        }
         Ok(())
     }
 }

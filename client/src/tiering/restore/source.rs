@@ -180,11 +180,14 @@ impl Restore<'_> {
             let Some((cluster, _)) = path else { continue };
             match self.store.read(&key, BACKUP_BYTES_MAX, Backup::decode).await {
                 Ok(mut backup) => {
-                    // Of the other clusters, which may be many, only the topic ids are needed.
+                    // Of the other clusters, which may be many, only each topic's id and highest
+                    // leader epoch are needed.
                     if self.options.from_cluster.as_ref().is_some_and(|it| it != cluster) {
                         (backup.groups, backup.high_watermarks) = Default::default();
                         for topic in &mut backup.topics {
-                            (topic.configs, topic.partitions) = Default::default();
+                            let all = std::mem::take(&mut topic.partitions).into_iter();
+                            topic.partitions.extend(all.max_by_key(|it| it.leader_epoch));
+                            topic.configs.clear();
                         }
                     }
                     all.entry(cluster.to_owned()).or_default().push(backup);

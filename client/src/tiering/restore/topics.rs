@@ -6,11 +6,11 @@ use std::ops::Range;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use metadata::config::{REMOTE_STORAGE_ENABLE, is_set};
-use metadata::recovery::{LEADER_EPOCH_STEP, generation};
+use metadata::recovery::generation;
 use metadata::remote::backup::{PartitionBackup, TopicBackup, missing_offsets};
 use metadata::remote::checkpoint::{Checkpoint, CheckpointKey, newest_of_cluster};
 use metadata::remote::objects::{Namespace, ObjectKey};
-use metadata::remote::{RemoteLog, RemoteSegment, RestoredPartition, RestoredTopic};
+use metadata::remote::{RemoteLog, RestoredPartition, RestoredTopic};
 use protocol::{LeaderEpoch, TopicId, TopicPartition};
 
 use super::markers::TopicMarker;
@@ -43,7 +43,7 @@ pub(super) struct FoundTopic {
 pub(super) struct PlannedTopic {
     pub(super) restored: RestoredTopic,
     pub(super) offsets: Vec<RestoredOffsets>,
-    /// See [`super::groups::Ends`].
+    /// Upper bounds of the [`super::groups::Ends`], which [`Restore::confirm_ends`] may lower.
     pub(super) old_ends: Vec<i64>,
     pub(super) left_out: Vec<String>,
 }
@@ -52,8 +52,6 @@ pub(super) struct PlannedTopic {
 struct Examined {
     restored: RestoredPartition,
     offsets: Range<i64>,
-    /// An offset below which there are no records of a restored cluster.
-    old_end: i64,
     /// The offsets that were in the store and no longer are.
     lost: Vec<Range<i64>>,
 }
@@ -272,6 +270,13 @@ impl Restore<'_> {
             let known = written.entry(partition).or_insert(offset);
             *known = offset.max(*known);
         }
+        // The new epochs must be above those of every cluster that had the topic, even one that has
+        // uploaded nothing. A later restore of that cluster tells their records apart by epoch.
+        let mut other_epochs = BTreeMap::new();
+        for topic in source.others.values().flatten().flat_map(|it| &it.topics) {
+            let known = other_epochs.entry(topic.id).or_insert(LeaderEpoch::ZERO);
+            *known = topic.partitions.iter().map(|it| it.leader_epoch).fold(*known, Ord::max);
+        }
         let all = topics.iter().flat_map(|topic| {
             partitions_of(topic.backup.id)
                 .zip(&topic.backup.partitions)
@@ -300,13 +305,14 @@ impl Restore<'_> {
             let epochs = partitions.iter().map(|it| it.leader_epoch.get());
             self.lost_epochs.extend(partitions_of(id).zip(epochs));
             self.compacted.extend(is_compacted(&configs).then_some(id));
-            // This cluster's snapshots mix its records with the restored ones, so for a compacted
-            // topic only its leaders know the end (see `confirm_ends`).
-            let was_restored = match self.existing.contains_key(&id) {
-                true => !is_compacted(&configs),
-                false => has_successor,
-            };
-            let end = |it: &Examined| if was_restored { it.old_end } else { it.offsets.end };
+            let other_epoch = other_epochs.get(&id).copied().unwrap_or(LeaderEpoch::ZERO);
+            let is_stored = is_compacted(&configs) || is_set(&configs, REMOTE_STORAGE_ENABLE);
+            let exists = self.existing.contains_key(&id);
+            if is_compacted(&configs) || is_stored && (exists || has_successor) {
+                self.unconfirmed.insert(id);
+            }
+            // Once this cluster has the topic, it may delete objects and keep their records.
+            let end = |it: &Examined| if is_stored && exists { i64::MAX } else { it.offsets.end };
             let mut old_ends = Vec::from_iter(own.iter().map(end));
             markers.iter().for_each(|it| it.lower(&mut old_ends));
             for (partition, it) in partitions_of(id).zip(own) {
@@ -321,9 +327,6 @@ impl Restore<'_> {
                     Some(last) if last.end >= offsets.end => last.end = last.end.max(end),
                     _ => lost.extend((end > offsets.end).then_some(offsets.end..end)),
                 }
-                if is_compacted(&configs) && offsets.end == 0 && end > 0 {
-                    left_out.push(format!("{place}: it has no snapshot"));
-                }
                 all.push(RestoredOffsets {
                     topic: name.clone(),
                     partition,
@@ -331,7 +334,8 @@ impl Restore<'_> {
                     missing: lost,
                     is_end_known: written.contains_key(&partition),
                 });
-                restored.push(it.restored);
+                let leader_epoch = it.restored.leader_epoch.max(other_epoch);
+                restored.push(RestoredPartition { leader_epoch, ..it.restored });
             }
             let replication_factor = self.options.replication_factor.unwrap_or(replication_factor);
             let restored =
@@ -360,16 +364,7 @@ impl Restore<'_> {
     ) -> Result<Examined, ReadError> {
         let restored =
             RestoredPartition { leader_epoch: known.leader_epoch, ..RestoredPartition::default() };
-        let mut it = Examined { restored, offsets: 0..0, old_end: 0, lost: Vec::new() };
-        // A restore gives a partition a higher leader epoch than this.
-        let limit = known.leader_epoch.get().saturating_add(LEADER_EPOCH_STEP);
-        let old_end = |segments: &[RemoteSegment], start| {
-            segments
-                .iter()
-                .take_while(|it| it.last_epoch <= limit)
-                .last()
-                .map_or(start, |it| it.name.end)
-        };
+        let mut it = Examined { restored, offsets: 0..0, lost: Vec::new() };
         if is_set(&topic.configs, REMOTE_STORAGE_ENABLE) {
             let found =
                 reconcile(&self.store, id, &RemoteLog::empty(known.generation, known.start))
@@ -385,7 +380,6 @@ impl Restore<'_> {
             it.lost = missing_offsets(segments, expected_from..it.offsets.end.max(committed));
             it.restored.leader_epoch = known.leader_epoch.max(found.leader_epoch);
             (it.restored.generation, it.restored.start) = (found.generation, start);
-            it.old_end = old_end(segments, start);
             return Ok(it);
         }
         // The offsets begin again, so a discarded remote log must never be taken for the topic's.
@@ -407,7 +401,6 @@ impl Restore<'_> {
         {
             it.restored.leader_epoch = it.restored.leader_epoch.max(key.leader_epoch);
             let usable = complete_segments(&self.store, id, &log).await?;
-            it.old_end = old_end(usable, log.start());
             it.offsets = log.start()..usable.last().map_or(log.start(), |it| it.name.end);
             it.lost.extend((it.offsets.end < log.next()).then_some(it.offsets.end..log.next()));
         }

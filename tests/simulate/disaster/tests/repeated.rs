@@ -5,6 +5,7 @@ use client::tiering::restore::{RestoreError, RestoreReport};
 
 use super::*;
 
+mod ends;
 mod interrupted;
 
 const NOT_BACKED_UP: &str = "may not have been backed up";

@@ -1,5 +1,7 @@
 //! Fixed schedules that repeat a restore which was interrupted or has left something out.
 
+use metadata::acl::{Acl, AclEntry, AclFilter, Operation, Pattern, Permission, ResourceType};
+
 use super::*;
 
 #[test]
@@ -143,40 +145,6 @@ fn a_topic_whose_second_restore_was_interrupted_gets_its_group_offsets() {
 }
 
 #[test]
-fn a_group_keeps_its_offset_in_a_compacted_topic_whose_snapshot_was_replaced() {
-    run(async |it| {
-        it.create(Item::Topic).await;
-        let options =
-            RestoreOptions { restore_in_doubt: vec![ItemKind::Topics], ..it.prepare(5).await };
-        let offset = [GroupOffset { topic: COMPACTED.into(), partition: 0, offset: 3 }];
-        it.site.admin().await.set_group_offsets("other", &offset).await.unwrap();
-        it.take(Step::Wait).await;
-        it.start_empty_cluster().await;
-        assert!(it.restore_until(Item::Topic, &options).await);
-
-        it.world.sleep(QUIET).await;
-        let producer = Producer::new(&it.site.connect().await, ProducerConfig::default()).unwrap();
-        for _ in 0..100 {
-            let record = Record::to(COMPACTED).key(b"key").value(&[0; 30_000]);
-            producer.send(record).await.unwrap().await.unwrap();
-            it.world.sleep(Duration::from_millis(300)).await;
-        }
-        it.world.sleep(QUIET).await;
-        let first = format!("0000000000-{:020}-", 0);
-        let ends = it.objects.with_objects(|all| {
-            let snapshots = all.keys().filter(|it| it.starts_with("snapshots/"));
-            Vec::from_iter(
-                snapshots.filter_map(|it| it.split_once(&first)?.1[..20].parse::<i64>().ok()),
-            )
-        });
-        assert!(ends.iter().any(|it| *it > 10), "the first segment has new records: {ends:?}");
-
-        it.repeat(&options).await;
-        assert_eq!(it.site.admin().await.group_offsets("other").await.unwrap(), offset);
-    });
-}
-
-#[test]
 fn a_group_whose_offsets_were_restored_in_part_stays_deleted() {
     run(async |it| {
         let options = it.prepare(5).await;
@@ -226,5 +194,25 @@ fn a_group_skips_no_new_record_if_a_corrupt_snapshot_is_deleted_after_the_restor
         it.repeat(&options).await;
         let offsets = it.site.admin().await.group_offsets("other").await.unwrap();
         assert_eq!(Vec::from_iter(offsets.iter().map(|it| it.offset)), [0]);
+    });
+}
+
+#[test]
+fn no_allow_acl_is_restored_before_a_deny_acl() {
+    run_on(true, async |it| {
+        // More than fit into one request. The backup has the DENY ACL last.
+        let acl = |number: u32| {
+            let permission = if number == 999 { Permission::Deny } else { Permission::Allow };
+            let (principal, host) = ("User:tenant".to_owned(), "*".to_owned());
+            let entry = AclEntry { principal, host, operation: Operation::Read, permission };
+            let (resource, pattern) = (ResourceType::Group, Pattern::Literal);
+            Acl { resource, pattern, name: format!("group-{number:03}"), entry }
+        };
+        it.site.admin().await.create_acls(&Vec::from_iter((0..1_000).map(acl))).await.unwrap();
+        let options = it.prepare(5).await;
+        it.start_empty_cluster().await;
+        assert!(it.restore_until(Item::Acl, &options).await);
+        let found = it.site.admin().await.list_acls(&AclFilter::default()).await.unwrap();
+        assert!(found.len() < 1_000 && found.contains(&acl(999)), "{} ACLs", found.len());
     });
 }

@@ -1,0 +1,174 @@
+//! Fixed schedules in which the store no longer shows where the lost cluster's records end.
+
+use std::pin::pin;
+
+use client::OffsetQuery;
+use futures_lite::future::poll_once;
+
+use super::*;
+
+/// The directories with the records of topics, and with their checkpoints.
+const RECORDS: [&str; 4] = ["topics/", "checkpoints/", "snapshots/", "snapshot-checkpoints/"];
+
+impl Schedule {
+    /// Commits the end offsets of the compacted and the tiered topic for `group`, and returns them.
+    async fn consume_all(&mut self, group: &str) -> Vec<GroupOffset> {
+        let (admin, mut offsets) = (self.site.admin().await, Vec::new());
+        for topic in [COMPACTED, TIERED] {
+            let end = admin.list_offset(topic, 0, OffsetQuery::Latest).await.unwrap().offset;
+            offsets.push(GroupOffset { topic: topic.into(), partition: 0, offset: end.unwrap() });
+        }
+        admin.set_group_offsets(group, &offsets).await.unwrap();
+        self.take(Step::Wait).await;
+        offsets
+    }
+
+    async fn offsets_of(&self, group: &str) -> Vec<GroupOffset> {
+        let mut offsets = self.site.admin().await.group_offsets(group).await.unwrap();
+        offsets.sort_by(|a, b| a.topic.cmp(&b.topic));
+        offsets
+    }
+
+    /// Restores the topics into a new cluster, and is interrupted before the groups' offsets. Then
+    /// returns the options for a repeat, and the offsets that the group `other` is missing.
+    async fn restore_without_offsets(&mut self) -> (RestoreOptions, Vec<GroupOffset>) {
+        self.create(Item::Topic).await;
+        let options =
+            RestoreOptions { restore_in_doubt: vec![ItemKind::Topics], ..self.prepare(5).await };
+        let offsets = self.consume_all("other").await;
+        self.start_empty_cluster().await;
+        assert!(self.restore_until(Item::Topic, &options).await);
+        self.world.sleep(QUIET).await;
+        assert_eq!(self.offsets_of("other").await, []);
+        (options, offsets)
+    }
+
+    async fn remove_topic_markers(&self) {
+        let directory = format!("restored/{}/topics/", self.cluster_id().await.unwrap());
+        self.objects.with_objects(|all| all.retain(|key, _| !key.starts_with(&directory)));
+    }
+}
+
+#[test]
+fn a_group_keeps_its_offset_in_a_compacted_topic_whose_snapshot_was_replaced() {
+    for is_lost_again in [false, true] {
+        run(async |it| {
+            let (options, offsets) = it.restore_without_offsets().await;
+            let cluster = it.site.connect().await;
+            let producer = Producer::new(&cluster, ProducerConfig::default()).unwrap();
+            for _ in 0..100 {
+                let record = Record::to(COMPACTED).key(b"key").value(&[0; 30_000]);
+                producer.send(record).await.unwrap().await.unwrap();
+                it.world.sleep(Duration::from_millis(300)).await;
+            }
+            it.world.sleep(QUIET).await;
+            let first = format!("0000000000-{:020}-", 0);
+            let ends = it.objects.with_objects(|all| {
+                let snapshots = all.keys().filter(|it| it.starts_with("snapshots/"));
+                let end = |key: &String| key.split_once(&first)?.1[..20].parse::<i64>().ok();
+                Vec::from_iter(snapshots.filter_map(end))
+            });
+            assert!(ends.iter().any(|it| *it > 10), "the first segment has new records: {ends:?}");
+
+            if is_lost_again {
+                it.start_empty_cluster().await;
+            }
+            it.repeat(&RestoreOptions { allow_outdated: true, ..options }).await;
+            assert_eq!(it.offsets_of("other").await, offsets, "{is_lost_again}");
+        });
+    }
+}
+
+#[test]
+fn a_group_keeps_its_offset_in_a_topic_that_is_no_longer_compacted() {
+    for has_markers in [true, false] {
+        run(async |it| {
+            let (options, offsets) = it.restore_without_offsets().await;
+            if !has_markers {
+                it.remove_topic_markers().await;
+            }
+            let (admin, policy) = (it.site.admin().await, changes(&[("cleanup.policy", "delete")]));
+            admin.alter_configs(COMPACTED, &policy).await.unwrap();
+            it.world.sleep(QUIET * 3).await;
+            let has_snapshot =
+                it.objects.with_objects(|all| all.keys().any(|it| it.starts_with("snapshots/")));
+            assert!(!has_snapshot);
+
+            for dry_run in [true, false] {
+                let report = it.repeat(&RestoreOptions { dry_run, ..options.clone() }).await;
+                assert_eq!(report.left_out, [""; 0]);
+                assert!(report.partitions.iter().all(|it| it.missing.is_empty()), "{report:?}");
+            }
+            assert_eq!(it.offsets_of("other").await, offsets);
+        });
+    }
+}
+
+#[test]
+fn a_group_skips_no_record_of_another_cluster_that_was_restored_from_the_same_original() {
+    // Without the second cluster's backup, the third one cannot choose higher leader epochs.
+    for (is_backup_seen, is_lost_again) in [(true, false), (true, true), (false, false)] {
+        run(async |it| {
+            let original = RestoreOptions { allow_outdated: true, ..it.prepare(5).await };
+            let mut expected = it.consume_all("other").await;
+            let is_record = |key: &str| RECORDS.iter().any(|it| key.starts_with(it));
+            let mut records = it.objects.with_objects(|all| all.clone());
+            records.retain(|key, _| is_record(key));
+
+            // The second cluster is lost with a backup of its groups, but before any upload.
+            assert!(it.take(Step::Restore).await);
+            it.write(10).await;
+            it.consume_all("late").await;
+            let second = RestoreOptions { from_cluster: it.cluster_id().await, ..original.clone() };
+            it.start_empty_cluster().await;
+            let backups = format!("clusters/{}/", second.from_cluster.as_ref().unwrap());
+            let hidden = it.objects.with_objects(|all| {
+                all.retain(|key, _| !is_record(key));
+                all.extend(records);
+                let is_hidden = |key: &String| !is_backup_seen && key.starts_with(&backups);
+                Vec::from_iter(all.extract_if(.., |key, _| is_hidden(key)))
+            });
+
+            it.repeat(&original).await;
+            it.objects.with_objects(|all| all.extend(hidden));
+            it.remove_topic_markers().await;
+            it.write(20).await;
+            it.take(Step::Wait).await;
+            if is_lost_again {
+                it.start_empty_cluster().await;
+            }
+            let notes = it.repeat(&second).await.notes;
+            assert_eq!(notes.iter().any(|it| it.ends_with("set to 0")), !is_backup_seen);
+            if !is_backup_seen {
+                expected.iter_mut().for_each(|it| it.offset = 0);
+            }
+            assert_eq!(it.offsets_of("late").await, expected, "{is_backup_seen} {is_lost_again}");
+        });
+    }
+}
+
+#[test]
+fn a_suspended_restore_stops_if_another_one_has_restored_its_topics() {
+    // It is suspended before its plan, before it creates a topic, and before a topic's marker.
+    for written in ["restoring/", "/intents/settings/", "/intents/topics/"] {
+        run(async |it| {
+            it.create(Item::Config).await;
+            let restore_in_doubt = ItemKind::ALL.to_vec();
+            let options = RestoreOptions { restore_in_doubt, ..it.prepare(5).await };
+            it.start_empty_cluster().await;
+            let mut suspended = pin!(it.restore_with(&options));
+            while it.objects.with_objects(|all| all.keys().all(|key| !key.contains(written))) {
+                assert!(poll_once(&mut suspended).await.is_none());
+                it.world.sleep(Duration::from_millis(100)).await;
+            }
+            it.repeat(&options).await;
+            it.site.admin().await.delete_group("group").await.unwrap();
+            it.world.sleep(QUIET).await;
+
+            let outcome = suspended.await;
+            assert!(matches!(outcome, Err(RestoreError::TopicChanged(_))), "{written} {outcome:?}");
+            it.repeat(&options).await;
+            assert!(it.committed().await.is_empty(), "{written}");
+        });
+    }
+}
