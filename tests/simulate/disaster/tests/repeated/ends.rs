@@ -150,7 +150,7 @@ fn a_group_skips_no_record_of_another_cluster_that_was_restored_from_the_same_or
 #[test]
 fn a_suspended_restore_stops_if_another_one_has_restored_its_topics() {
     // It is suspended before its plan, before it creates a topic, and before a topic's marker.
-    for written in ["restoring/", "/intents/settings/", "/intents/topics/"] {
+    for written in ["checkpoint-copies/", "/intents/settings/", "/intents/topics/"] {
         run(async |it| {
             it.create(Item::Config).await;
             let restore_in_doubt = ItemKind::ALL.to_vec();
@@ -164,9 +164,17 @@ fn a_suspended_restore_stops_if_another_one_has_restored_its_topics() {
             it.repeat(&options).await;
             it.site.admin().await.delete_group("group").await.unwrap();
             it.world.sleep(QUIET).await;
+            // Before the plan, the topics alone must stop it.
+            let markers = it.objects.with_objects(|all| all.clone());
+            if written == "checkpoint-copies/" {
+                it.remove_topic_markers().await;
+            }
 
             let outcome = suspended.await;
             assert!(matches!(outcome, Err(RestoreError::TopicChanged(_))), "{written} {outcome:?}");
+            let markers = markers.into_iter().filter(|it| it.0.starts_with("restored/"));
+            it.objects
+                .with_objects(|all| markers.for_each(|it| _ = all.entry(it.0).or_insert(it.1)));
             it.repeat(&options).await;
             assert!(it.committed().await.is_empty(), "{written}");
         });
