@@ -127,8 +127,8 @@ pub enum RestoreError {
     /// The same topics are being restored into the cluster with this id.
     #[error("the same topics are being restored into cluster {0}; only one cluster can have them")]
     Concurrent(String),
-    /// Since this restore began, someone else has restored or deleted the topic with this name in
-    /// the new cluster.
+    /// Since this restore began, the topic with this name was deleted in the new cluster, or
+    /// created there by another restore.
     #[error(
         "topic {0} was restored or deleted in this cluster while this command was running; wait \
          until any other restore has ended, and repeat the command"
@@ -180,7 +180,7 @@ struct Restore<'a> {
     /// The restored topics whose leaders load a snapshot.
     compacted: BTreeSet<TopicId>,
     /// The restored topics for which only the leaders know where the lost cluster's records end.
-    unconfirmed: BTreeSet<TopicId>,
+    ask_leaders: BTreeSet<TopicId>,
     report: RestoreReport,
 }
 
@@ -200,7 +200,7 @@ pub async fn restore(
         let message = "the new cluster uses an older format level; run 'corelog cluster finalize'";
         return Err(RestoreError::Options(message.to_owned()));
     }
-    let (existing, markers, lost_epochs, compacted, unconfirmed, report) = Default::default();
+    let (existing, markers, lost_epochs, compacted, ask_leaders, report) = Default::default();
     let mut this = Restore {
         cluster,
         admin,
@@ -212,7 +212,7 @@ pub async fn restore(
         markers,
         lost_epochs,
         compacted,
-        unconfirmed,
+        ask_leaders,
         report,
     };
     let (mut source, mut settings, mut topics) = this.survey().await?;
@@ -245,7 +245,8 @@ pub async fn restore(
         this.abort_lost_transactions().await;
     }
     this.report_missing_snapshots();
-    this.compare_with_leaders().await?;
+    this.compare_with_leaders(&ends).await?;
+    this.check_topics_not_replaced().await?;
     this.restore_groups(&source.backups, &ends).await?;
     let needs_key = settings.needs_key;
     this.restore_users(settings).await?;
@@ -326,6 +327,18 @@ impl Restore<'_> {
         let mut topics = planned.iter().map(|it| &it.restored);
         match topics.find(|it| ids.contains(&it.id) != self.existing.contains_key(&it.id)) {
             Some(topic) => Err(RestoreError::TopicChanged(topic.name.clone())),
+            None => Ok(()),
+        }
+    }
+
+    /// Fails if another topic has taken the name of a restored one. Offsets are committed by name,
+    /// and a group would skip that topic's records.
+    async fn check_topics_not_replaced(&self) -> Result<(), RestoreError> {
+        let listed = self.admin.list_topics().await?;
+        let ids = BTreeMap::from_iter(listed.iter().map(|it| (&it.name, it.id)));
+        let mut all = self.report.partitions.iter();
+        match all.find(|it| ids.get(&it.topic).is_some_and(|id| *id != it.partition.topic)) {
+            Some(it) => Err(RestoreError::TopicChanged(it.topic.clone())),
             None => Ok(()),
         }
     }

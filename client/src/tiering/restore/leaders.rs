@@ -43,7 +43,7 @@ impl Restore<'_> {
 
     /// Lowers `ends` to where the leaders' logs say that the lost cluster's records end. That is
     /// below the plan if a snapshot was corrupt, or if another restored cluster has added records.
-    /// Removes and reports a topic if its leaders do not answer.
+    /// Removes and reports a topic if its leaders do not respond.
     pub(super) async fn confirm_ends(&mut self, ends: &mut Ends) {
         let (world, mut partitions) =
             (self.store.world, std::mem::take(&mut self.report.partitions));
@@ -53,7 +53,7 @@ impl Restore<'_> {
             let mut asked = Vec::from_iter(all);
             asked.retain(|it| ends.get(&it.partition).is_some_and(|end| *end > 0));
             let exists = !self.options.dry_run || self.existing.contains_key(&id);
-            if asked.is_empty() || !exists || !self.unconfirmed.contains(&id) {
+            if asked.is_empty() || !exists || !self.ask_leaders.contains(&id) {
                 continue;
             }
             let attempt = async || {
@@ -94,7 +94,7 @@ impl Restore<'_> {
     }
 
     /// Returns the end of the lost cluster's records in `partition`, given the `planned` upper
-    /// bound and the leader's answer. Adds to `partition` the records that only the leader has.
+    /// bound and the leader's response. Adds to `partition` the records that only the leader has.
     fn confirm_end(
         &mut self,
         partition: &mut RestoredOffsets,
@@ -256,7 +256,7 @@ impl Restore<'_> {
 
     /// Corrects the report where a leader has less than the store showed. The objects have then
     /// changed during the restore, or since an earlier one.
-    pub(super) async fn compare_with_leaders(&mut self) -> Result<(), RestoreError> {
+    pub(super) async fn compare_with_leaders(&mut self, ends: &Ends) -> Result<(), RestoreError> {
         let mut found = BTreeMap::new();
         for (_, report) in self.admin.inspect_all(&TieringQuery::default(), QUERY_TIMEOUT).await? {
             let report = report.unwrap_or_default();
@@ -271,6 +271,10 @@ impl Restore<'_> {
         for it in &mut self.report.partitions {
             let index = it.partition.index.get();
             let Some((end, hole)) = found.remove(&(it.topic.clone(), index)) else { continue };
+            // If this cluster has enabled tiering, its leader may have more than it has uploaded.
+            let confirmed =
+                ends.get(&it.partition).filter(|_| self.ask_leaders.contains(&it.partition.topic));
+            let end = confirmed.map_or(end, |it| end.max(*it));
             let hole = hole.filter(|hole| {
                 !it.missing.iter().any(|it| it.start <= hole.start && hole.end <= it.end)
             });

@@ -27,7 +27,8 @@ const CONCURRENT_READS: usize = 32;
 /// Records that a restore has created a topic in a cluster.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct TopicMarker {
-    /// A random number that changes if the topic is deleted and restored again.
+    /// A number that changes if the topic is deleted and restored again. It is derived from the
+    /// topic id and the previous marker, so that two concurrent restores write the same one.
     pub(super) nonce: u64,
     /// For each partition, the first offset that the cluster may have written itself.
     pub(super) ends: Vec<i64>,
@@ -210,8 +211,10 @@ impl Restore<'_> {
         epochs: Option<Vec<i32>>,
     ) -> Result<(), RestoreError> {
         self.check_marker(topic, name).await?;
-        self.markers.get(&topic).inspect(|earlier| earlier.lower(&mut ends));
-        let marker = TopicMarker { nonce: self.store.world.random(), ends, epochs };
+        let earlier = self.markers.get(&topic).inspect(|earlier| earlier.lower(&mut ends));
+        let id = u128::from_be_bytes(topic.get());
+        let nonce = earlier.map_or((id ^ id >> 64) as u64, |it| it.nonce.wrapping_add(1));
+        let marker = TopicMarker { nonce, ends, epochs };
         self.write_marker(&topic_key(&self.own_id, topic), &marker).await?;
         self.markers.insert(topic, marker);
         Ok(())

@@ -287,7 +287,10 @@ impl Restore<'_> {
     }
 
     /// Returns the ids of the other clusters into which a restore of one of `topics` has begun.
-    async fn announced(&self, topics: &[FoundTopic]) -> Result<BTreeSet<String>, ReadError> {
+    pub(super) async fn announced(
+        &self,
+        topics: &[FoundTopic],
+    ) -> Result<BTreeSet<String>, ReadError> {
         let ids = BTreeSet::from_iter(topics.iter().map(|it| it.backup.id.to_string()));
         let other =
             |name: &str| Some(name.rsplit_once('/')?.0.to_owned()).filter(|it| *it != self.own_id);

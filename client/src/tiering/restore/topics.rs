@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use metadata::config::{REMOTE_STORAGE_ENABLE, is_set};
-use metadata::recovery::generation;
+use metadata::recovery::{LEADER_EPOCH_STEP, generation};
 use metadata::remote::backup::{PartitionBackup, TopicBackup, missing_offsets};
 use metadata::remote::checkpoint::{Checkpoint, CheckpointKey, newest_of_cluster};
 use metadata::remote::objects::{Namespace, ObjectKey};
@@ -28,6 +28,8 @@ pub(super) struct FoundTopic {
     pub(super) backup: TopicBackup,
     /// The version of the metadata that describes it.
     version: i64,
+    /// The leader epoch of the checkpoint that describes it, or 0 if the backup does.
+    checkpoint_epoch: LeaderEpoch,
     /// Whether it has checkpoints of remote logs.
     was_tiered: bool,
     /// Whether the topic was restored into another cluster before, which may have added records.
@@ -54,6 +56,9 @@ struct Examined {
     offsets: Range<i64>,
     /// The offsets that were in the store and no longer are.
     lost: Vec<Range<i64>>,
+    /// The offset from which the store has records of an earlier cluster that the lost one never
+    /// had, because their objects were missing when it was restored.
+    diverges_at: Option<i64>,
 }
 
 impl FoundTopic {
@@ -61,6 +66,7 @@ impl FoundTopic {
         Self {
             backup,
             version,
+            checkpoint_epoch: LeaderEpoch::ZERO,
             was_tiered: false,
             has_successor: false,
             markers: Vec::new(),
@@ -156,6 +162,7 @@ impl Restore<'_> {
                     ));
                 }
                 let mut updated = FoundTopic::update(topics.remove(id), checkpoint);
+                updated.checkpoint_epoch = key.leader_epoch;
                 updated.checkpoint_to_copy = (!is_copy).then_some(*key);
                 if may_be_lost && self.report.cluster_id == self.own_id {
                     // The cluster's present topic of that name is not what the operator asks for.
@@ -271,12 +278,13 @@ impl Restore<'_> {
             *known = offset.max(*known);
         }
         // The new epochs must be above those of every cluster that had the topic, even one that has
-        // uploaded nothing. A later restore of that cluster tells their records apart by epoch.
+        // uploaded nothing. A later restore of that cluster identifies its records by their epochs.
         let mut other_epochs = BTreeMap::new();
         for topic in source.others.values().flatten().flat_map(|it| &it.topics) {
             let known = other_epochs.entry(topic.id).or_insert(LeaderEpoch::ZERO);
             *known = topic.partitions.iter().map(|it| it.leader_epoch).fold(*known, Ord::max);
         }
+        let was_restored = self.announced(&topics).await?.contains(&self.report.cluster_id);
         let all = topics.iter().flat_map(|topic| {
             partitions_of(topic.backup.id)
                 .zip(&topic.backup.partitions)
@@ -296,24 +304,34 @@ impl Restore<'_> {
         let examined =
             stream::iter(all.collect::<Vec<_>>()).map(examine).buffered(CONCURRENT_PARTITIONS);
         let mut examined = examined.try_collect::<Vec<_>>().await?.into_iter();
-        let mut plan = |FoundTopic { backup, has_successor, markers, .. }: FoundTopic| {
+        let mut plan = |topic: FoundTopic| {
+            let FoundTopic { backup, checkpoint_epoch, has_successor, markers, .. } = topic;
             let TopicBackup { id, name, replication_factor, configs, partitions } = backup;
             let (mut restored, mut all, mut left_out) = (Vec::new(), Vec::new(), Vec::new());
             let own: Vec<_> = examined.by_ref().take(partitions.len()).collect();
             let own = own.into_iter().collect::<Result<Vec<_>, _>>();
-            let own = own.map_err(|error| format!("topic {name}: {error}"))?;
-            let epochs = partitions.iter().map(|it| it.leader_epoch.get());
+            let mut own = own.map_err(|error| format!("topic {name}: {error}"))?;
+            // Without an earlier cluster, such a segment is an upload that was never committed.
+            own.iter_mut().filter(|_| !was_restored).for_each(|it| it.diverges_at = None);
+            // A partition that is newer than the backup has epoch 0 here.
+            let epochs = partitions.iter().map(|it| match it.leader_epoch {
+                LeaderEpoch::ZERO => checkpoint_epoch.get(),
+                epoch => epoch.get(),
+            });
             self.lost_epochs.extend(partitions_of(id).zip(epochs));
             self.compacted.extend(is_compacted(&configs).then_some(id));
-            let other_epoch = other_epochs.get(&id).copied().unwrap_or(LeaderEpoch::ZERO);
+            let other_epoch =
+                other_epochs.get(&id).map_or(checkpoint_epoch, |it| checkpoint_epoch.max(*it));
             let is_stored = is_compacted(&configs) || is_set(&configs, REMOTE_STORAGE_ENABLE);
             let exists = self.existing.contains_key(&id);
             if is_compacted(&configs) || is_stored && (exists || has_successor) {
-                self.unconfirmed.insert(id);
+                self.ask_leaders.insert(id);
             }
             // Once this cluster has the topic, it may delete objects and keep their records.
             let end = |it: &Examined| if is_stored && exists { i64::MAX } else { it.offsets.end };
-            let mut old_ends = Vec::from_iter(own.iter().map(end));
+            let mut old_ends = Vec::from_iter(
+                own.iter().map(|it| end(it).min(it.diverges_at.unwrap_or(i64::MAX))),
+            );
             markers.iter().for_each(|it| it.lower(&mut old_ends));
             for (partition, it) in partitions_of(id).zip(own) {
                 let Examined { offsets, mut lost, .. } = it;
@@ -323,6 +341,13 @@ impl Restore<'_> {
                     .map(|it| format!("offsets {}-{} lack their objects", it.start, it.end - 1));
                 left_out.extend(holes.map(|it| format!("{place}: {it}")));
                 let end = written.get(&partition).copied().unwrap_or(0);
+                left_out.extend(it.diverges_at.filter(|it| *it < end).map(|first| {
+                    format!(
+                        "{place}: the lost cluster's offsets {first}-{}; the store has an earlier \
+                         cluster's records there, and groups continue before those",
+                        end - 1
+                    )
+                }));
                 match lost.last_mut() {
                     Some(last) if last.end >= offsets.end => last.end = last.end.max(end),
                     _ => lost.extend((end > offsets.end).then_some(offsets.end..end)),
@@ -364,7 +389,7 @@ impl Restore<'_> {
     ) -> Result<Examined, ReadError> {
         let restored =
             RestoredPartition { leader_epoch: known.leader_epoch, ..RestoredPartition::default() };
-        let mut it = Examined { restored, offsets: 0..0, lost: Vec::new() };
+        let mut it = Examined { restored, offsets: 0..0, lost: Vec::new(), diverges_at: None };
         if is_set(&topic.configs, REMOTE_STORAGE_ENABLE) {
             let found =
                 reconcile(&self.store, id, &RemoteLog::empty(known.generation, known.start))
@@ -380,6 +405,11 @@ impl Restore<'_> {
             it.lost = missing_offsets(segments, expected_from..it.offsets.end.max(committed));
             it.restored.leader_epoch = known.leader_epoch.max(found.leader_epoch);
             (it.restored.generation, it.restored.start) = (found.generation, start);
+            let earlier_epochs = ..known.leader_epoch.get() - LEADER_EPOCH_STEP;
+            let mut later = segments.iter().filter(|it| it.name.end > known.next);
+            let diverges = found.generation == known.generation
+                && later.any(|it| earlier_epochs.contains(&it.name.leader_epoch.get()));
+            it.diverges_at = diverges.then_some(known.next.max(known.start));
             return Ok(it);
         }
         // The offsets begin again, so a discarded remote log must never be taken for the topic's.

@@ -81,7 +81,7 @@ fn a_group_keeps_its_offset_in_a_compacted_topic_whose_snapshot_was_replaced() {
 
 #[test]
 fn a_group_keeps_its_offset_in_a_topic_that_is_no_longer_compacted() {
-    for has_markers in [true, false] {
+    for (has_markers, is_tiered) in [(true, false), (false, false), (true, true)] {
         run(async |it| {
             let (options, offsets) = it.restore_without_offsets().await;
             if !has_markers {
@@ -89,10 +89,14 @@ fn a_group_keeps_its_offset_in_a_topic_that_is_no_longer_compacted() {
             }
             let (admin, policy) = (it.site.admin().await, changes(&[("cleanup.policy", "delete")]));
             admin.alter_configs(COMPACTED, &policy).await.unwrap();
+            if is_tiered {
+                let tiering = [TIERING[0], ("remote.log.copy.disable", "true")];
+                admin.alter_configs(COMPACTED, &changes(&tiering)).await.unwrap();
+            }
             it.world.sleep(QUIET * 3).await;
             let has_snapshot =
                 it.objects.with_objects(|all| all.keys().any(|it| it.starts_with("snapshots/")));
-            assert!(!has_snapshot);
+            assert!(is_tiered || !has_snapshot);
 
             for dry_run in [true, false] {
                 let report = it.repeat(&RestoreOptions { dry_run, ..options.clone() }).await;
@@ -179,4 +183,59 @@ fn a_suspended_restore_stops_if_another_one_has_restored_its_topics() {
             assert!(it.committed().await.is_empty(), "{written}");
         });
     }
+}
+
+#[test]
+fn a_group_skips_no_record_whose_objects_were_missing_during_the_first_restore() {
+    run(async |it| {
+        let options = it.prepare(10).await;
+        let before = it.objects.with_objects(|all| all.clone());
+        it.write(10).await;
+        it.take(Step::Wait).await;
+        it.start_empty_cluster().await;
+        let is_late = |key: &String| key.starts_with("topics/") && !before.contains_key(key);
+        let late = it
+            .objects
+            .with_objects(|all| Vec::from_iter(all.extract_if(.., |key, _| is_late(key))));
+        it.repeat(&options).await;
+
+        it.set(&[("remote.log.copy.disable", "true")]).await;
+        it.write(8).await;
+        assert_eq!(it.consume_all("group").await[1].offset, 18);
+        let options = RestoreOptions { from_cluster: it.cluster_id().await, ..options };
+        it.start_empty_cluster().await;
+        it.objects.with_objects(|all| all.extend(late));
+
+        for _ in 0..2 {
+            let left_out = it.repeat(&options).await.left_out;
+            assert!(matches!(&left_out[..], [it] if it.contains("offsets 10-17")), "{left_out:?}");
+            assert_eq!(it.offsets_of("group").await[1].offset, 10);
+        }
+    });
+}
+
+#[test]
+fn a_group_gets_no_offset_in_a_topic_that_has_replaced_the_restored_one() {
+    run(async |it| {
+        let options = it.prepare(5).await;
+        it.start_empty_cluster().await;
+        let mut suspended = pin!(it.restore_with(&options));
+        let directory = format!("restored/{}/topics/", it.cluster_id().await.unwrap());
+        while it
+            .objects
+            .with_objects(|all| all.keys().filter(|it| it.starts_with(&directory)).count())
+            < 2
+        {
+            assert!(poll_once(&mut suspended).await.is_none());
+            it.world.sleep(Duration::from_millis(100)).await;
+        }
+        it.world.sleep(QUIET).await;
+        let admin = it.site.admin().await;
+        admin.delete_topic(TIERED).await.unwrap();
+        admin.create_topic(&new_topic(TIERED)).await.unwrap();
+
+        let outcome = suspended.await;
+        assert!(matches!(outcome, Err(RestoreError::TopicChanged(_))), "{outcome:?}");
+        assert!(it.committed().await.is_empty());
+    });
 }
