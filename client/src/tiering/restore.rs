@@ -175,7 +175,7 @@ struct Restore<'a> {
     existing: BTreeMap<TopicId, String>,
     /// The new cluster's markers for the selected topics.
     markers: BTreeMap<TopicId, markers::TopicMarker>,
-    /// For each partition, the last leader epoch that the lost cluster is known to have had.
+    /// For each partition, an upper bound on the leader epochs of the lost cluster's records.
     lost_epochs: BTreeMap<TopicPartition, i32>,
     /// The restored topics whose leaders load a snapshot.
     compacted: BTreeSet<TopicId>,

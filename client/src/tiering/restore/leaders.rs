@@ -4,12 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use inspect::tiering::TieringQuery;
-use metadata::recovery::LEADER_EPOCH_STEP;
 use protocol::{PartitionIndex, TopicPartition};
 
 use super::groups::Ends;
 use super::{Restore, RestoreError, RestoreEvent, RestoredOffsets};
-use crate::{ClientError, OffsetQuery, TopicView};
+use crate::{ClientError, OffsetQuery, OpenTransaction, TopicView};
 
 /// How long to wait for leaders if none of them finishes a partition and one reports an error.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -25,9 +24,19 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How many different errors are shown while waiting.
 const ERRORS_SHOWN: usize = 10;
 
+/// The numbers of hanging transactions that a restore has left open in a topic.
+#[derive(Default)]
+struct Open {
+    /// Those that began after the restored records. An unclean election may have lost their commit
+    /// markers.
+    own: usize,
+    /// Those in the restored records whose producer has not yet been idle for [`IDLE_MIN`].
+    recent: usize,
+}
+
 impl Restore<'_> {
-    /// Asks a partition's leader where the restored records end, given their last leader epoch
-    /// `epoch`. `None` if the partition has no epoch that is high enough to follow a restore.
+    /// Asks a partition's leader where the restored records end, given an upper bound `epoch` on
+    /// their leader epochs. `None` if the partition has not reached that epoch.
     async fn restored_end(
         &self,
         view: &TopicView,
@@ -37,7 +46,6 @@ impl Restore<'_> {
         let leader = view.partitions.iter().find(|it| it.index == partition);
         let no_leader = || ClientError::NoLeader { topic: topic.to_owned(), partition };
         let leader = leader.and_then(|it| it.leader).ok_or_else(no_leader)?;
-        let epoch = epoch.saturating_add(LEADER_EPOCH_STEP);
         self.cluster.peer(leader).await?.epoch_end((topic, partition), epoch).await
     }
 
@@ -193,8 +201,12 @@ impl Restore<'_> {
         for topic in BTreeSet::from_iter(with_records.map(|it| &*it.topic)) {
             let problem = loop {
                 match self.abort_unknown_transactions(topic).await {
-                    Ok(0) => break None,
-                    Ok(count) => {
+                    Ok(Open { recent: 1.., .. }) if world.now() < deadline => {
+                        world.sleep(POLL_INTERVAL).await;
+                    }
+                    Ok(Open { own: 0, recent: 0 }) => break None,
+                    Ok(Open { own, recent }) => {
+                        let count = own + recent;
                         break Some(format!(
                             "topic {topic} has {count} hanging transactions that may be this cluster's \
                              own, and were not aborted; see 'corelog transaction hanging'"
@@ -214,29 +226,29 @@ impl Restore<'_> {
     }
 
     /// Aborts the open transactions in `topic` whose producer id no transaction coordinator has,
-    /// and the hanging ones of other producers, which a quorum recovery can leave. Returns the
-    /// number of those that began after the restored records. They stay open, because an unclean
-    /// election may have lost their commit markers.
-    async fn abort_unknown_transactions(&self, topic: &str) -> Result<usize, ClientError> {
+    /// and the hanging ones of other producers, which a quorum recovery can leave.
+    async fn abort_unknown_transactions(&self, topic: &str) -> Result<Open, ClientError> {
         let view = self.admin.describe_topic(topic).await?;
         let mut open = self.admin.open_transactions(topic).await?;
         if open.is_empty() {
-            return Ok(0);
+            return Ok(Open::default());
         }
         let known = self.admin.list_transactions().await?;
         let known = BTreeSet::from_iter(known.iter().map(|it| it.producer_id));
         let hanging = self.admin.hanging_transactions(Some(topic), IDLE_MIN).await?;
-        open.retain(|it| !known.contains(&it.producer_id) || hanging.contains(it));
-        let epochs = self.markers.get(&view.id()).and_then(|it| it.epochs.as_ref());
-        let mut kept = 0;
+        let untracked = self.admin.hanging_transactions(Some(topic), Duration::ZERO).await?;
+        let is_ended =
+            |it: &OpenTransaction| hanging.contains(it) || !known.contains(&it.producer_id);
+        open.retain(|it| is_ended(it) || untracked.contains(it));
+        let mut kept = Open::default();
         for it in &open {
             let index = it.partition.1;
-            let marked = epochs.and_then(|all| all.get(usize::try_from(index).ok()?));
             let id =
                 PartitionIndex::new(index).map(|index| TopicPartition { topic: view.id(), index });
-            let is_restored = match marked.or_else(|| self.lost_epochs.get(&id?)) {
+            let marked = id.and_then(|id| self.markers.get(&id.topic)?.epoch(id));
+            let is_restored = match marked.or_else(|| self.lost_epochs.get(&id?).copied()) {
                 None => false,
-                Some(epoch) => match self.restored_end(&view, (topic, index), *epoch).await? {
+                Some(epoch) => match self.restored_end(&view, (topic, index), epoch).await? {
                     None => false,
                     // If the restored records have been deleted, the leader returns the log start
                     // offset, which says nothing about where the transaction came from.
@@ -246,9 +258,11 @@ impl Restore<'_> {
                     }
                 },
             };
-            match is_restored {
-                true => self.admin.abort_hanging(it).await?,
-                false => kept += 1,
+            match (is_restored, is_ended(it)) {
+                (true, true) => self.admin.abort_hanging(it).await?,
+                (true, false) => kept.recent += 1,
+                (false, true) => kept.own += 1,
+                (false, false) => {}
             }
         }
         Ok(kept)
@@ -283,7 +297,8 @@ impl Restore<'_> {
             {
                 self.report.left_out.push(format!(
                     "partition {index} of topic {}: offsets {}-{} lacked their objects when it was \
-                     recovered; if the store has them now, stop this cluster and restore into a new one",
+                     recovered; if the store has them now, stop this cluster and restore into a new one, \
+                     which loses the records that this cluster has not uploaded",
                     it.topic,
                     range.start,
                     range.end - 1

@@ -11,8 +11,8 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use metadata::DecodeError;
 use metadata::remote::backup::BACKUP_BYTES_MAX;
 use metadata::remote::checkpoint::{CheckpointKey, newest_of_cluster};
-use protocol::TopicId;
 use protocol::crc::crc32c;
+use protocol::{TopicId, TopicPartition};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -32,8 +32,8 @@ pub(super) struct TopicMarker {
     pub(super) nonce: u64,
     /// For each partition, the first offset that the cluster may have written itself.
     pub(super) ends: Vec<i64>,
-    /// For each partition, the last leader epoch of the restored records. They may include some of
-    /// another restored cluster. `None` if the marker was written by a later restore.
+    /// For each partition, an upper bound on the leader epochs of the restored records. They may
+    /// include some of another restored cluster. `None` if a later restore wrote the marker.
     pub(super) epochs: Option<Vec<i32>>,
 }
 
@@ -233,6 +233,11 @@ impl Restore<'_> {
 }
 
 impl TopicMarker {
+    /// The entry of [`Self::epochs`] for a partition, if there is one.
+    pub(super) fn epoch(&self, partition: TopicPartition) -> Option<i32> {
+        self.epochs.as_ref()?.get(usize::try_from(partition.index.get()).ok()?).copied()
+    }
+
     /// Limits each partition's offset in `ends` to [`Self::ends`], so that a restored group offset
     /// skips no record that was written after the earlier restore.
     pub(super) fn lower(&self, ends: &mut [i64]) {

@@ -36,6 +36,8 @@ pub(super) struct FoundTopic {
     has_successor: bool,
     /// The topic's marker from each cluster that it was restored into before.
     markers: Vec<TopicMarker>,
+    /// The lost cluster's own marker, if it got the topic from a restore.
+    origin: Option<TopicMarker>,
     /// The checkpoint that the topic's settings were read from. `None` if they are from the backup,
     /// or from a copy of the checkpoint.
     pub(super) checkpoint_to_copy: Option<CheckpointKey>,
@@ -70,6 +72,7 @@ impl FoundTopic {
             was_tiered: false,
             has_successor: false,
             markers: Vec::new(),
+            origin: None,
             checkpoint_to_copy: None,
         }
     }
@@ -208,6 +211,10 @@ impl Restore<'_> {
         let mut topics = self.select(topics.into_values().collect())?;
         self.drop_deleted(&mut topics, &keys).await?;
         self.apply_successors(&mut topics, &source.successors, &keys).await?;
+        if self.report.cluster_id != self.own_id {
+            let mut markers = self.topic_markers(&self.report.cluster_id, &topics).await?;
+            topics.iter_mut().for_each(|it| it.origin = markers.remove(&it.backup.id));
+        }
         Ok(topics)
     }
 
@@ -313,17 +320,27 @@ impl Restore<'_> {
             let mut own = own.map_err(|error| format!("topic {name}: {error}"))?;
             // Without an earlier cluster, such a segment is an upload that was never committed.
             own.iter_mut().filter(|_| !was_restored).for_each(|it| it.diverges_at = None);
-            // A partition that is newer than the backup has epoch 0 here.
-            let epochs = partitions.iter().map(|it| match it.leader_epoch {
-                LeaderEpoch::ZERO => checkpoint_epoch.get(),
-                epoch => epoch.get(),
-            });
-            self.lost_epochs.extend(partitions_of(id).zip(epochs));
+            for (partition, known) in partitions_of(id).zip(&partitions) {
+                // A partition that is newer than the backup has epoch 0 here.
+                let is_new = known.leader_epoch == LeaderEpoch::ZERO;
+                let known = if is_new { checkpoint_epoch } else { known.leader_epoch };
+                // A restore skips this many epochs. The markers' bound is lower, and also excludes
+                // the records that a failback has since copied from a promoted mirror.
+                let bound = known.get().saturating_add(LEADER_EPOCH_STEP);
+                let marked = markers.iter().filter_map(|it| it.epoch(partition));
+                self.lost_epochs.insert(partition, marked.fold(bound, i32::min));
+            }
             self.compacted.extend(is_compacted(&configs).then_some(id));
             let other_epoch =
                 other_epochs.get(&id).map_or(checkpoint_epoch, |it| checkpoint_epoch.max(*it));
             let is_stored = is_compacted(&configs) || is_set(&configs, REMOTE_STORAGE_ENABLE);
             let exists = self.existing.contains_key(&id);
+            if !exists && self.report.cluster_id == self.own_id {
+                self.report.notes.push(format!(
+                    "this cluster deleted the groups' offsets in topic {name} when it lost the \
+                     topic; set them with 'corelog group reset' before you start its consumers"
+                ));
+            }
             if is_compacted(&configs) || is_stored && (exists || has_successor) {
                 self.ask_leaders.insert(id);
             }
@@ -383,7 +400,7 @@ impl Restore<'_> {
 
     async fn examine(
         &self,
-        FoundTopic { backup: topic, was_tiered, .. }: &FoundTopic,
+        FoundTopic { backup: topic, was_tiered, origin, .. }: &FoundTopic,
         id: TopicPartition,
         known: &PartitionBackup,
     ) -> Result<Examined, ReadError> {
@@ -433,6 +450,10 @@ impl Restore<'_> {
             let usable = complete_segments(&self.store, id, &log).await?;
             it.offsets = log.start()..usable.last().map_or(log.start(), |it| it.name.end);
             it.lost.extend((it.offsets.end < log.next()).then_some(it.offsets.end..log.next()));
+            // The lost cluster has written no snapshot, and may have loaded less of this one.
+            let origin = origin.as_ref().filter(|it| it.epoch(id) >= Some(key.leader_epoch.get()));
+            let loaded = origin.and_then(|it| it.ends.get(id.index.get().unsigned_abs() as usize));
+            it.diverges_at = loaded.map(|end| (*end).max(0)).filter(|end| *end < it.offsets.end);
         }
         Ok(it)
     }

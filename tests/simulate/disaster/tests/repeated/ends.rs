@@ -215,6 +215,29 @@ fn a_group_skips_no_record_whose_objects_were_missing_during_the_first_restore()
 }
 
 #[test]
+fn a_group_skips_no_record_of_a_snapshot_that_was_missing_during_the_first_restore() {
+    run(async |it| {
+        let options = it.prepare(5).await;
+        it.start_empty_cluster().await;
+        it.set_defaults(&changes(&[("remote.log.snapshot.interval.ms", "-1")])).await;
+        let mut snapshot = it.objects.with_objects(|all| all.clone());
+        snapshot.retain(|key, _| key.starts_with("snapshot"));
+        it.objects.with_objects(|all| all.retain(|key, _| !key.starts_with("snapshots/")));
+        it.repeat(&options).await;
+
+        it.write(6).await;
+        assert_eq!(it.consume_all("group").await[0].offset, 2);
+        let options = RestoreOptions { from_cluster: it.cluster_id().await, ..options };
+        it.start_empty_cluster().await;
+        it.objects.with_objects(|all| all.extend(snapshot));
+
+        let left_out = it.repeat(&options).await.left_out;
+        assert!(matches!(&left_out[..], [it] if it.contains("offsets 0-1;")), "{left_out:?}");
+        assert_eq!(it.offsets_of("group").await[0].offset, 0);
+    });
+}
+
+#[test]
 fn a_group_gets_no_offset_in_a_topic_that_has_replaced_the_restored_one() {
     run(async |it| {
         let options = it.prepare(5).await;
