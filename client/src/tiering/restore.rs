@@ -177,6 +177,8 @@ struct Restore<'a> {
     markers: BTreeMap<TopicId, markers::TopicMarker>,
     /// For each partition, an upper bound on the leader epochs of the lost cluster's records.
     lost_epochs: BTreeMap<TopicPartition, i32>,
+    /// For each partition that was restored before, the epoch at which to ask for its end instead.
+    last_epochs: BTreeMap<TopicPartition, leaders::LastEpoch>,
     /// The restored topics whose leaders load a snapshot.
     compacted: BTreeSet<TopicId>,
     /// The restored topics for which only the leaders know where the lost cluster's records end.
@@ -200,7 +202,8 @@ pub async fn restore(
         let message = "the new cluster uses an older format level; run 'corelog cluster finalize'";
         return Err(RestoreError::Options(message.to_owned()));
     }
-    let (existing, markers, lost_epochs, compacted, ask_leaders, report) = Default::default();
+    let (existing, markers, lost_epochs, last_epochs, compacted, ask_leaders, report) =
+        Default::default();
     let mut this = Restore {
         cluster,
         admin,
@@ -211,6 +214,7 @@ pub async fn restore(
         existing,
         markers,
         lost_epochs,
+        last_epochs,
         compacted,
         ask_leaders,
         report,
@@ -371,17 +375,21 @@ impl Restore<'_> {
         ends: &mut groups::Ends,
         refused: &mut BTreeSet<String>,
     ) -> Result<(), RestoreError> {
-        let topics::PlannedTopic { restored, offsets, old_ends, left_out } = topic;
+        let topics::PlannedTopic { restored, offsets, old_ends, loaded, left_out } = topic;
         let (id, name) = (restored.id, restored.name.clone());
-        let epochs = Vec::from_iter(restored.partitions.iter().map(|it| it.leader_epoch.get()));
-        let new_ends = || offsets.iter().map(|it| it.offsets.end).collect();
+        let marker = markers::TopicMarker {
+            nonce: 0,
+            ends: offsets.iter().map(|it| it.offsets.end).collect(),
+            epochs: Some(restored.partitions.iter().map(|it| it.leader_epoch.get()).collect()),
+            loaded,
+        };
         let has_succeeded = if self.options.dry_run {
             self.is_valid(restored).await?
         } else {
             // A topic that is restored a second time needs a new nonce before it exists. Otherwise
             // a run after an interruption would take its group offsets for already restored.
             if self.markers.contains_key(&id) && !self.existing.contains_key(&id) {
-                self.mark_created((id, &name), new_ends(), Some(epochs.clone())).await?;
+                self.mark_created((id, &name), marker.clone()).await?;
             }
             let outcome = self.admin.restore_tiered_topic(restored).await;
             refused.extend(in_doubt::is_refused(&outcome).then(|| id.to_string()));
@@ -391,7 +399,7 @@ impl Restore<'_> {
             if self.existing.contains_key(&id) {
                 self.report.notes.push(format!("topic {name} is already restored"));
             } else {
-                self.mark_created((id, &name), new_ends(), Some(epochs)).await?;
+                self.mark_created((id, &name), marker).await?;
             }
             self.report.topics += 1;
             ends.extend(offsets.iter().map(|it| it.partition).zip(old_ends));

@@ -24,6 +24,27 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How many different errors are shown while waiting.
 const ERRORS_SHOWN: usize = 10;
 
+/// The last leader epoch of the lost cluster in a partition that another cluster has had since.
+///
+/// An upper bound is not enough there. A failback replaces records with those of a promoted mirror,
+/// whose epoch can be lower than the lost cluster's.
+#[derive(Clone, Copy)]
+pub(super) enum LastEpoch {
+    /// That of its last restored record. If the log still has this epoch, then everything before
+    /// the epoch's end is the lost cluster's (KIP-101).
+    OfRecord(i32),
+    /// That in its backup, which may have no records. Used if no marker has the other.
+    OfBackup(i32),
+}
+
+/// What a partition's leader knows about the lost cluster's records.
+enum Found {
+    /// They end at this offset.
+    End(i64),
+    /// The log may have none of them. It starts at this offset.
+    Unknown(i64),
+}
+
 /// The numbers of hanging transactions that a restore has left open in a topic.
 #[derive(Default)]
 struct Open {
@@ -35,18 +56,39 @@ struct Open {
 }
 
 impl Restore<'_> {
-    /// Asks a partition's leader where the restored records end, given an upper bound `epoch` on
-    /// their leader epochs. `None` if the partition has not reached that epoch.
-    async fn restored_end(
+    /// Asks a partition's leader for its highest leader epoch up to `epoch`, and where that ends.
+    /// `None` if the partition has not reached `epoch`.
+    async fn epoch_end(
         &self,
         view: &TopicView,
         (topic, partition): (&str, i32),
         epoch: i32,
-    ) -> Result<Option<i64>, ClientError> {
+    ) -> Result<Option<(i32, i64)>, ClientError> {
         let leader = view.partitions.iter().find(|it| it.index == partition);
         let no_leader = || ClientError::NoLeader { topic: topic.to_owned(), partition };
         let leader = leader.and_then(|it| it.leader).ok_or_else(no_leader)?;
         self.cluster.peer(leader).await?.epoch_end((topic, partition), epoch).await
+    }
+
+    async fn find_end(
+        &self,
+        view: &TopicView,
+        topic: &str,
+        id: TopicPartition,
+    ) -> Result<Found, ClientError> {
+        let (epoch, must_have_records) = match self.last_epochs.get(&id) {
+            Some(LastEpoch::OfRecord(epoch)) => (*epoch, true),
+            Some(LastEpoch::OfBackup(epoch)) => (*epoch, false),
+            None => (self.lost_epochs[&id], false),
+        };
+        let index = id.index.get();
+        Ok(match self.epoch_end(view, (topic, index), epoch).await? {
+            Some((found, end)) if found == epoch || !must_have_records => Found::End(end),
+            _ => {
+                let start = self.admin.list_offset(topic, index, OffsetQuery::Earliest).await?;
+                Found::Unknown(start.offset.unwrap_or(0))
+            }
+        })
     }
 
     /// Lowers `ends` to where the leaders' logs say that the lost cluster's records end. That is
@@ -66,9 +108,8 @@ impl Restore<'_> {
             }
             let attempt = async || {
                 let (view, mut found) = (self.admin.describe_topic(&topic).await?, Vec::new());
-                for it in asked.iter().map(|it| it.partition) {
-                    let epoch = self.lost_epochs[&it];
-                    found.push(self.restored_end(&view, (&topic, it.index.get()), epoch).await?);
+                for it in &asked {
+                    found.push(self.find_end(&view, &topic, it.partition).await?);
                 }
                 Ok::<_, ClientError>(found)
             };
@@ -103,15 +144,11 @@ impl Restore<'_> {
 
     /// Returns the end of the lost cluster's records in `partition`, given the `planned` upper
     /// bound and the leader's response. Adds to `partition` the records that only the leader has.
-    fn confirm_end(
-        &mut self,
-        partition: &mut RestoredOffsets,
-        planned: i64,
-        found: Option<i64>,
-    ) -> i64 {
+    fn confirm_end(&mut self, partition: &mut RestoredOffsets, planned: i64, found: Found) -> i64 {
         let RestoredOffsets { topic, partition, offsets, missing, .. } = partition;
-        match found.map(|it| it.min(planned)) {
-            Some(end) => {
+        match found {
+            Found::End(end) => {
+                let end = end.min(planned);
                 for range in missing.iter_mut().filter(|it| it.start >= offsets.end) {
                     range.start = range.start.max(end);
                 }
@@ -120,14 +157,14 @@ impl Restore<'_> {
                 end
             }
             // A cluster's own backup has the partition's current epoch.
-            None if self.report.cluster_id == self.own_id => planned.min(offsets.end),
-            None => {
+            Found::Unknown(_) if self.report.cluster_id == self.own_id => planned.min(offsets.end),
+            Found::Unknown(start) => {
                 self.report.notes.push(format!(
                     "partition {} of topic {topic} may have other records than cluster {} had, so \
-                     offsets restored in it are set to 0",
+                     offsets restored in it are set to its start",
                     partition.index, self.report.cluster_id
                 ));
-                0
+                start.min(planned)
             }
         }
     }
@@ -248,11 +285,11 @@ impl Restore<'_> {
             let marked = id.and_then(|id| self.markers.get(&id.topic)?.epoch(id));
             let is_restored = match marked.or_else(|| self.lost_epochs.get(&id?).copied()) {
                 None => false,
-                Some(epoch) => match self.restored_end(&view, (topic, index), epoch).await? {
+                Some(epoch) => match self.epoch_end(&view, (topic, index), epoch).await? {
                     None => false,
                     // If the restored records have been deleted, the leader returns the log start
                     // offset, which says nothing about where the transaction came from.
-                    Some(end) => {
+                    Some((_, end)) => {
                         let start = self.admin.list_offset(topic, index, OffsetQuery::Earliest);
                         it.start_offset < end && start.await?.offset.is_some_and(|it| it < end)
                     }

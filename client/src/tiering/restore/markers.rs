@@ -25,7 +25,7 @@ use crate::tiering::{ObjectReader, ReadError, StoreReader};
 const CONCURRENT_READS: usize = 32;
 
 /// Records that a restore has created a topic in a cluster.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct TopicMarker {
     /// A number that changes if the topic is deleted and restored again. It is derived from the
     /// topic id and the previous marker, so that two concurrent restores write the same one.
@@ -35,6 +35,17 @@ pub(super) struct TopicMarker {
     /// For each partition, an upper bound on the leader epochs of the restored records. They may
     /// include some of another restored cluster. `None` if a later restore wrote the marker.
     pub(super) epochs: Option<Vec<i32>>,
+    /// What the store had of each partition. Empty if a later restore wrote the marker.
+    #[serde(default)]
+    pub(super) loaded: Vec<Loaded>,
+}
+
+/// The end of a partition's records in the store when its topic was restored.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Loaded {
+    /// The leader epoch of the last record, if there is one.
+    pub(super) epoch: Option<i32>,
+    pub(super) end: i64,
 }
 
 fn checksum_line(json: &[u8]) -> String {
@@ -202,19 +213,16 @@ impl Restore<'_> {
         }
     }
 
-    /// Writes the marker of a restored topic. `ends` has, for each partition, the first offset at
-    /// which the new cluster may append records of its own.
+    /// Gives the `marker` of a restored topic its nonce, and writes it.
     pub(super) async fn mark_created(
         &mut self,
         (topic, name): (TopicId, &str),
-        mut ends: Vec<i64>,
-        epochs: Option<Vec<i32>>,
+        mut marker: TopicMarker,
     ) -> Result<(), RestoreError> {
         self.check_marker(topic, name).await?;
-        let earlier = self.markers.get(&topic).inspect(|earlier| earlier.lower(&mut ends));
+        let earlier = self.markers.get(&topic).inspect(|earlier| earlier.lower(&mut marker.ends));
         let id = u128::from_be_bytes(topic.get());
-        let nonce = earlier.map_or((id ^ id >> 64) as u64, |it| it.nonce.wrapping_add(1));
-        let marker = TopicMarker { nonce, ends, epochs };
+        marker.nonce = earlier.map_or((id ^ id >> 64) as u64, |it| it.nonce.wrapping_add(1));
         self.write_marker(&topic_key(&self.own_id, topic), &marker).await?;
         self.markers.insert(topic, marker);
         Ok(())
@@ -225,7 +233,8 @@ impl Restore<'_> {
         for (id, name) in self.existing.clone() {
             let ends = Vec::from_iter(partitions_of(id).map_while(|it| ends.get(&it).copied()));
             if !ends.is_empty() && !self.markers.contains_key(&id) {
-                self.mark_created((id, &name), ends, None).await?;
+                self.mark_created((id, &name), TopicMarker { ends, ..TopicMarker::default() })
+                    .await?;
             }
         }
         Ok(())
@@ -236,6 +245,11 @@ impl TopicMarker {
     /// The entry of [`Self::epochs`] for a partition, if there is one.
     pub(super) fn epoch(&self, partition: TopicPartition) -> Option<i32> {
         self.epochs.as_ref()?.get(usize::try_from(partition.index.get()).ok()?).copied()
+    }
+
+    /// The entry of [`Self::loaded`] for a partition, if there is one.
+    pub(super) fn loaded(&self, partition: TopicPartition) -> Option<Loaded> {
+        self.loaded.get(usize::try_from(partition.index.get()).ok()?).copied()
     }
 
     /// Limits each partition's offset in `ends` to [`Self::ends`], so that a restored group offset

@@ -10,10 +10,11 @@ use metadata::recovery::{LEADER_EPOCH_STEP, generation};
 use metadata::remote::backup::{PartitionBackup, TopicBackup, missing_offsets};
 use metadata::remote::checkpoint::{Checkpoint, CheckpointKey, newest_of_cluster};
 use metadata::remote::objects::{Namespace, ObjectKey};
-use metadata::remote::{RemoteLog, RestoredPartition, RestoredTopic};
+use metadata::remote::{RemoteLog, RemoteSegment, RestoredPartition, RestoredTopic};
 use protocol::{LeaderEpoch, TopicId, TopicPartition};
 
-use super::markers::TopicMarker;
+use super::leaders::LastEpoch;
+use super::markers::{Loaded, TopicMarker};
 use super::source::Source;
 use super::{Restore, RestoreError, RestoreEvent, RestoredOffsets, partitions_of};
 use crate::tiering::{ObjectReader, ReadError, complete_segments, reconcile};
@@ -49,6 +50,7 @@ pub(super) struct PlannedTopic {
     pub(super) offsets: Vec<RestoredOffsets>,
     /// Upper bounds of the [`super::groups::Ends`], which [`Restore::confirm_ends`] may lower.
     pub(super) old_ends: Vec<i64>,
+    pub(super) loaded: Vec<Loaded>,
     pub(super) left_out: Vec<String>,
 }
 
@@ -56,6 +58,8 @@ pub(super) struct PlannedTopic {
 struct Examined {
     restored: RestoredPartition,
     offsets: Range<i64>,
+    /// The leader epoch of the last record.
+    last_epoch: Option<i32>,
     /// The offsets that were in the store and no longer are.
     lost: Vec<Range<i64>>,
     /// The offset from which the store has records of an earlier cluster that the lost one never
@@ -320,21 +324,25 @@ impl Restore<'_> {
             let mut own = own.map_err(|error| format!("topic {name}: {error}"))?;
             // Without an earlier cluster, such a segment is an upload that was never committed.
             own.iter_mut().filter(|_| !was_restored).for_each(|it| it.diverges_at = None);
+            let exists = self.existing.contains_key(&id);
             for (partition, known) in partitions_of(id).zip(&partitions) {
                 // A partition that is newer than the backup has epoch 0 here.
                 let is_new = known.leader_epoch == LeaderEpoch::ZERO;
                 let known = if is_new { checkpoint_epoch } else { known.leader_epoch };
-                // A restore skips this many epochs. The markers' bound is lower, and also excludes
-                // the records that a failback has since copied from a promoted mirror.
+                // A restore skips this many epochs.
                 let bound = known.get().saturating_add(LEADER_EPOCH_STEP);
-                let marked = markers.iter().filter_map(|it| it.epoch(partition));
-                self.lost_epochs.insert(partition, marked.fold(bound, i32::min));
+                self.lost_epochs.insert(partition, bound);
+                if (exists || has_successor) && self.report.cluster_id != self.own_id {
+                    let marked = markers.iter().filter_map(|it| it.loaded(partition)?.epoch);
+                    let last = marked.filter(|it| *it <= bound).min();
+                    let last = last.map_or(LastEpoch::OfBackup(known.get()), LastEpoch::OfRecord);
+                    self.last_epochs.insert(partition, last);
+                }
             }
             self.compacted.extend(is_compacted(&configs).then_some(id));
             let other_epoch =
                 other_epochs.get(&id).map_or(checkpoint_epoch, |it| checkpoint_epoch.max(*it));
             let is_stored = is_compacted(&configs) || is_set(&configs, REMOTE_STORAGE_ENABLE);
-            let exists = self.existing.contains_key(&id);
             if !exists && self.report.cluster_id == self.own_id {
                 self.report.notes.push(format!(
                     "this cluster deleted the groups' offsets in topic {name} when it lost the \
@@ -350,6 +358,8 @@ impl Restore<'_> {
                 own.iter().map(|it| end(it).min(it.diverges_at.unwrap_or(i64::MAX))),
             );
             markers.iter().for_each(|it| it.lower(&mut old_ends));
+            let loaded = own.iter().map(|it| Loaded { epoch: it.last_epoch, end: it.offsets.end });
+            let loaded = loaded.collect();
             for (partition, it) in partitions_of(id).zip(own) {
                 let Examined { offsets, mut lost, .. } = it;
                 let place = format!("partition {} of topic {name}", partition.index);
@@ -382,7 +392,7 @@ impl Restore<'_> {
             let replication_factor = self.options.replication_factor.unwrap_or(replication_factor);
             let restored =
                 RestoredTopic { id, name, replication_factor, configs, partitions: restored };
-            Ok(PlannedTopic { restored, offsets: all, old_ends, left_out })
+            Ok(PlannedTopic { restored, offsets: all, old_ends, loaded, left_out })
         };
         let (mut planned, outcomes) =
             (Vec::new(), topics.into_iter().map(&mut plan).collect::<Vec<_>>());
@@ -406,7 +416,13 @@ impl Restore<'_> {
     ) -> Result<Examined, ReadError> {
         let restored =
             RestoredPartition { leader_epoch: known.leader_epoch, ..RestoredPartition::default() };
-        let mut it = Examined { restored, offsets: 0..0, lost: Vec::new(), diverges_at: None };
+        let mut it = Examined {
+            restored,
+            offsets: 0..0,
+            last_epoch: None,
+            lost: Vec::new(),
+            diverges_at: None,
+        };
         if is_set(&topic.configs, REMOTE_STORAGE_ENABLE) {
             let found =
                 reconcile(&self.store, id, &RemoteLog::empty(known.generation, known.start))
@@ -414,6 +430,7 @@ impl Restore<'_> {
             let (start, segments) = (found.start, &found.segments);
             let first = segments.first().map_or(start, |it| it.name.base.max(start));
             it.offsets = first..segments.last().map_or(start, |it| it.name.end);
+            it.last_epoch = last_epoch(segments);
             let committed = if found.generation == known.generation { known.next } else { 0 };
             let committed = committed.max(found.committed_end);
             // If no upload is known to have been committed, the offsets before the first segment
@@ -448,15 +465,20 @@ impl Restore<'_> {
         {
             it.restored.leader_epoch = it.restored.leader_epoch.max(key.leader_epoch);
             let usable = complete_segments(&self.store, id, &log).await?;
+            it.last_epoch = last_epoch(usable);
             it.offsets = log.start()..usable.last().map_or(log.start(), |it| it.name.end);
             it.lost.extend((it.offsets.end < log.next()).then_some(it.offsets.end..log.next()));
             // The lost cluster has written no snapshot, and may have loaded less of this one.
             let origin = origin.as_ref().filter(|it| it.epoch(id) >= Some(key.leader_epoch.get()));
-            let loaded = origin.and_then(|it| it.ends.get(id.index.get().unsigned_abs() as usize));
-            it.diverges_at = loaded.map(|end| (*end).max(0)).filter(|end| *end < it.offsets.end);
+            let loaded = origin.and_then(|it| it.loaded(id));
+            it.diverges_at = loaded.map(|it| it.end.max(0)).filter(|end| *end < it.offsets.end);
         }
         Ok(it)
     }
+}
+
+fn last_epoch(segments: &[RemoteSegment]) -> Option<i32> {
+    segments.iter().rev().map(|it| it.last_epoch).find(|it| *it >= 0)
 }
 
 fn is_compacted(configs: &metadata::image::ConfigMap) -> bool {

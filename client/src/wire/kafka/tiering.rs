@@ -8,19 +8,19 @@ use super::super::{ClientError, Peer};
 use super::{Reply, check_error_code};
 
 impl Peer {
-    /// Returns the offset at which the leader epochs up to `leader_epoch` end in a partition that
-    /// this broker leads (KIP-101), or `None` if the partition has no later epoch.
+    /// Returns the highest leader epoch up to `leader_epoch` in a partition that this broker leads,
+    /// and the offset at which it ends (KIP-101). `None` if the partition has not reached it.
     pub(crate) async fn epoch_end(
         &self,
         (topic, partition): (&str, i32),
         leader_epoch: i32,
-    ) -> Result<Option<i64>, ClientError> {
+    ) -> Result<Option<(i32, i64)>, ClientError> {
         let query = OffsetForLeaderPartition { partition, current_leader_epoch: -1, leader_epoch };
         let found = crate::wire::epochs::epoch_ends(self.kafka()?, &[(topic, query)]).await?.pop();
-        let (_, end) = found
+        let (epoch, end) = found
             .unwrap_or(Err(ErrorCode::UnknownServerError))
             .map_err(|code| ClientError::Rejected { code, message: None })?;
-        Ok((end >= 0).then_some(end))
+        Ok((end >= 0).then_some((epoch, end)))
     }
 
     /// Sends an encoded controller command.
