@@ -38,6 +38,7 @@ pub(super) enum LastEpoch {
 }
 
 /// What a partition's leader knows about the lost cluster's records.
+#[derive(Clone, Copy)]
 enum Found {
     /// They end at this offset.
     End(i64),
@@ -76,19 +77,19 @@ impl Restore<'_> {
         topic: &str,
         id: TopicPartition,
     ) -> Result<Found, ClientError> {
-        let (epoch, must_have_records) = match self.last_epochs.get(&id) {
-            Some(LastEpoch::OfRecord(epoch)) => (*epoch, true),
-            Some(LastEpoch::OfBackup(epoch)) => (*epoch, false),
-            None => (self.lost_epochs[&id], false),
+        let (index, bound) = (id.index.get(), self.lost_epochs[&id]);
+        let ask = async |epoch| self.epoch_end(view, (topic, index), epoch).await;
+        let found = match self.last_epochs.get(&id).copied() {
+            Some(LastEpoch::OfRecord(epoch)) => ask(epoch).await?.filter(|it| it.0 == epoch),
+            // If the log has no epoch above the bound, its own epochs may overlap the backup's.
+            Some(LastEpoch::OfBackup(epoch)) => ask(bound).await?.and(ask(epoch).await?),
+            None => ask(bound).await?,
         };
-        let index = id.index.get();
-        Ok(match self.epoch_end(view, (topic, index), epoch).await? {
-            Some((found, end)) if found == epoch || !must_have_records => Found::End(end),
-            _ => {
-                let start = self.admin.list_offset(topic, index, OffsetQuery::Earliest).await?;
-                Found::Unknown(start.offset.unwrap_or(0))
-            }
-        })
+        if let Some((_, end)) = found {
+            return Ok(Found::End(end));
+        }
+        let start = self.admin.list_offset(topic, index, OffsetQuery::Earliest).await?;
+        Ok(Found::Unknown(start.offset.unwrap_or(0)))
     }
 
     /// Lowers `ends` to where the leaders' logs say that the lost cluster's records end. That is

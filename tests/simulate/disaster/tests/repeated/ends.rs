@@ -114,7 +114,7 @@ fn a_group_skips_no_record_of_another_cluster_that_was_restored_from_the_same_or
     for (is_backup_seen, is_lost_again) in [(true, false), (true, true), (false, false)] {
         run(async |it| {
             let original = RestoreOptions { allow_outdated: true, ..it.prepare(5).await };
-            let expected = it.consume_all("other").await;
+            let mut expected = it.consume_all("other").await;
             let is_record = |key: &str| RECORDS.iter().any(|it| key.starts_with(it));
             let mut records = it.objects.with_objects(|all| all.clone());
             records.retain(|key, _| is_record(key));
@@ -141,7 +141,11 @@ fn a_group_skips_no_record_of_another_cluster_that_was_restored_from_the_same_or
             if is_lost_again {
                 it.start_empty_cluster().await;
             }
-            it.repeat(&second).await;
+            let notes = it.repeat(&second).await.notes;
+            assert_eq!(notes.iter().any(|it| it.ends_with("set to its start")), !is_backup_seen);
+            if !is_backup_seen {
+                expected.iter_mut().for_each(|it| it.offset = 0);
+            }
             assert_eq!(it.offsets_of("late").await, expected, "{is_backup_seen} {is_lost_again}");
         });
     }
