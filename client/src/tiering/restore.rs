@@ -177,7 +177,8 @@ struct Restore<'a> {
     markers: BTreeMap<TopicId, markers::TopicMarker>,
     /// For each partition, an upper bound on the leader epochs of the lost cluster's records.
     lost_epochs: BTreeMap<TopicPartition, i32>,
-    /// For each partition that was restored before, the epoch at which to ask for its end instead.
+    /// For each partition that was restored before, the epoch whose end offset limits the groups'
+    /// offsets. Other partitions use `lost_epochs`.
     last_epochs: BTreeMap<TopicPartition, leaders::LastEpoch>,
     /// The restored topics whose leaders load a snapshot.
     compacted: BTreeSet<TopicId>,

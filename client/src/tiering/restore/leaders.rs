@@ -30,10 +30,11 @@ const ERRORS_SHOWN: usize = 10;
 /// whose epoch can be lower than the lost cluster's.
 #[derive(Clone, Copy)]
 pub(super) enum LastEpoch {
-    /// That of its last restored record. If the log still has this epoch, then everything before
-    /// the epoch's end is the lost cluster's (KIP-101).
+    /// The epoch of the last restored record. If the log still has this epoch, then everything
+    /// before the epoch's end offset is the lost cluster's (KIP-101).
     OfRecord(i32),
-    /// That in its backup, which may have no records. Used if no marker has the other.
+    /// The partition's epoch in the backup, in which no record may have been written. Used if no
+    /// topic marker has the epoch of the last record.
     OfBackup(i32),
 }
 
@@ -81,7 +82,8 @@ impl Restore<'_> {
         let ask = async |epoch| self.epoch_end(view, (topic, index), epoch).await;
         let found = match self.last_epochs.get(&id).copied() {
             Some(LastEpoch::OfRecord(epoch)) => ask(epoch).await?.filter(|it| it.0 == epoch),
-            // If the log has no epoch above the bound, its own epochs may overlap the backup's.
+            // A log that has not reached `bound` may have records of this cluster in the backup's
+            // epoch, so that epoch's end offset cannot be trusted.
             Some(LastEpoch::OfBackup(epoch)) => ask(bound).await?.and(ask(epoch).await?),
             None => ask(bound).await?,
         };

@@ -213,7 +213,8 @@ impl Restore<'_> {
         }
     }
 
-    /// Gives the `marker` of a restored topic its nonce, and writes it.
+    /// Records in the store that a topic is restored. Sets the marker's [`TopicMarker::nonce`], and
+    /// lowers its `ends` to those of an earlier restore of the topic.
     pub(super) async fn mark_created(
         &mut self,
         (topic, name): (TopicId, &str),

@@ -322,14 +322,16 @@ impl Restore<'_> {
             let own: Vec<_> = examined.by_ref().take(partitions.len()).collect();
             let own = own.into_iter().collect::<Result<Vec<_>, _>>();
             let mut own = own.map_err(|error| format!("topic {name}: {error}"))?;
-            // Without an earlier cluster, such a segment is an upload that was never committed.
+            // Only a cluster that was itself restored can have missed another cluster's objects. In
+            // any other, a segment beyond the backup's end is its own uncommitted upload.
             own.iter_mut().filter(|_| !was_restored).for_each(|it| it.diverges_at = None);
             let exists = self.existing.contains_key(&id);
             for (partition, known) in partitions_of(id).zip(&partitions) {
                 // A partition that is newer than the backup has epoch 0 here.
                 let is_new = known.leader_epoch == LeaderEpoch::ZERO;
                 let known = if is_new { checkpoint_epoch } else { known.leader_epoch };
-                // A restore skips this many epochs.
+                // A restore raises the leader epoch by more than this step, so the records of any
+                // later cluster are above the bound.
                 let bound = known.get().saturating_add(LEADER_EPOCH_STEP);
                 self.lost_epochs.insert(partition, bound);
                 if (exists || has_successor) && self.report.cluster_id != self.own_id {
@@ -352,7 +354,8 @@ impl Restore<'_> {
             if is_compacted(&configs) || is_stored && (exists || has_successor) {
                 self.ask_leaders.insert(id);
             }
-            // Once this cluster has the topic, it may delete objects and keep their records.
+            // The store does not limit the end of an existing topic: after a change of its cleanup
+            // policy or tiering, the objects are deleted while the records stay in the log.
             let end = |it: &Examined| if is_stored && exists { i64::MAX } else { it.offsets.end };
             let mut old_ends = Vec::from_iter(
                 own.iter().map(|it| end(it).min(it.diverges_at.unwrap_or(i64::MAX))),
@@ -468,7 +471,8 @@ impl Restore<'_> {
             it.last_epoch = last_epoch(usable);
             it.offsets = log.start()..usable.last().map_or(log.start(), |it| it.name.end);
             it.lost.extend((it.offsets.end < log.next()).then_some(it.offsets.end..log.next()));
-            // The lost cluster has written no snapshot, and may have loaded less of this one.
+            // A snapshot from before the lost cluster's own restore may have been incomplete then.
+            // That cluster's records from the end of what it loaded differ from the snapshot's.
             let origin = origin.as_ref().filter(|it| it.epoch(id) >= Some(key.leader_epoch.get()));
             let loaded = origin.and_then(|it| it.loaded(id));
             it.diverges_at = loaded.map(|it| it.end.max(0)).filter(|end| *end < it.offsets.end);

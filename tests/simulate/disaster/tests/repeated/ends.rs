@@ -168,7 +168,7 @@ fn a_suspended_restore_stops_if_another_one_has_restored_its_topics() {
             it.repeat(&options).await;
             it.site.admin().await.delete_group("group").await.unwrap();
             it.world.sleep(QUIET).await;
-            // Before the plan, the topics alone must stop it.
+            // Suspended before its plan, it must notice the new topics even without their markers.
             let markers = it.objects.with_objects(|all| all.clone());
             if written == "checkpoint-copies/" {
                 it.remove_topic_markers().await;
