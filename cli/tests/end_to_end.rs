@@ -4,18 +4,20 @@
 #![expect(clippy::panic, reason = "helpers may fail as tests do")]
 
 use std::error::Error;
-use std::fs;
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpListener;
+use std::io::{self, BufRead, BufReader, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Output, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, thread};
 
 use client::{
     Cluster, ClusterConfig, GroupConfig, GroupConsumer, GroupOffset, Producer, ProducerConfig,
     Record, Seek,
 };
 use runtime::World;
+use rustix::net::{AddressFamily, SocketType};
 
 /// A running `corelog dev`; killed when dropped.
 struct Dev {
@@ -283,15 +285,34 @@ fn bench_report_writes_a_page_and_keeps_its_inputs() {
 }
 
 #[test]
-fn command_waits_for_broker_that_is_still_starting() {
+#[expect(clippy::disallowed_methods, reason = "the test runs on no shard")]
+fn command_retries_while_its_bootstrap_address_refuses_connections() {
+    // On a busy machine a broker can take longer to start than the command retries. The broker
+    // therefore starts first, and a proxy in front of it begins to listen late.
     let dir = tempfile::tempdir().expect("a directory");
-    let listener = TcpListener::bind(ANY).expect("a port is free");
-    let kafka = listener.local_addr().expect("it is bound").to_string();
-    drop(listener);
+    let dev = Dev::start(dir.path());
+    let socket = rustix::net::socket(AddressFamily::INET, SocketType::STREAM, None);
+    let listener = TcpListener::from(socket.expect("a socket"));
+    let any: SocketAddr = ANY.parse().expect("an address");
+    rustix::net::bind(&listener, &any).expect("a port is free");
+    let bootstrap = listener.local_addr().expect("it is bound").to_string();
     let mut command = corelog();
-    let command = command.args(["topic", "create", "early", "--bootstrap", &kafka]);
-    let command = command.stdout(Stdio::piped()).spawn().expect("the binary was built");
-    let _dev = Dev::start_at(&kafka, dir.path());
+    let command = command.args(["topic", "create", "early", "--bootstrap", &bootstrap]);
+    let command = command.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let command = command.spawn().expect("the binary was built");
+
+    thread::sleep(Duration::from_millis(300));
+    rustix::net::listen(&listener, 8).expect("the socket is bound");
+    let broker = dev.kafka.clone();
+    thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let client = Arc::new(client);
+            let server = Arc::new(TcpStream::connect(&broker).expect("the broker listens"));
+            for (from, to) in [(Arc::clone(&client), Arc::clone(&server)), (server, client)] {
+                thread::spawn(move || io::copy(&mut &*from, &mut &*to));
+            }
+        }
+    });
     let output = command.wait_with_output().expect("it ends");
     assert!(output.status.success(), "{output:?}");
 }
