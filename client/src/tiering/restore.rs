@@ -21,6 +21,7 @@ mod groups;
 mod in_doubt;
 mod leaders;
 mod markers;
+mod points;
 mod settings;
 mod source;
 mod topics;
@@ -175,11 +176,14 @@ struct Restore<'a> {
     existing: BTreeMap<TopicId, String>,
     /// The new cluster's markers for the selected topics.
     markers: BTreeMap<TopicId, markers::TopicMarker>,
+    /// The new cluster's restore points for the selected topics.
+    points: BTreeMap<TopicId, points::RestorePoints>,
     /// For each partition, an upper bound on the leader epochs of the lost cluster's records.
     lost_epochs: BTreeMap<TopicPartition, i32>,
-    /// For each partition that was restored before, the epoch whose end offset limits the groups'
-    /// offsets. Other partitions use `lost_epochs`.
-    last_epochs: BTreeMap<TopicPartition, leaders::LastEpoch>,
+    /// For each partition that was restored before, the epoch of the lost cluster's last restored
+    /// record, if a restore point has it. An upper bound is not enough there: a failback replaces
+    /// records with those of a promoted mirror, whose epoch can be lower than the lost cluster's.
+    last_epochs: BTreeMap<TopicPartition, Option<i32>>,
     /// The restored topics whose leaders load a snapshot.
     compacted: BTreeSet<TopicId>,
     /// The restored topics for which only the leaders know where the lost cluster's records end.
@@ -203,7 +207,7 @@ pub async fn restore(
         let message = "the new cluster uses an older format level; run 'corelog cluster finalize'";
         return Err(RestoreError::Options(message.to_owned()));
     }
-    let (existing, markers, lost_epochs, last_epochs, compacted, ask_leaders, report) =
+    let (existing, markers, points, lost_epochs, last_epochs, compacted, ask_leaders, report) =
         Default::default();
     let mut this = Restore {
         cluster,
@@ -214,6 +218,7 @@ pub async fn restore(
         own_id,
         existing,
         markers,
+        points,
         lost_epochs,
         last_epochs,
         compacted,
@@ -244,7 +249,7 @@ pub async fn restore(
             ends.remove(&it.partition);
         }
     }
-    this.confirm_ends(&mut ends).await;
+    this.confirm_ends(&mut ends).await?;
     this.mark_existing(&ends).await?;
     if !options.dry_run {
         this.abort_lost_transactions().await;
@@ -358,9 +363,13 @@ impl Restore<'_> {
             let checks =
                 chunk.iter().map(|it| self.check_marker(it.restored.id, &it.restored.name));
             futures_util::future::try_join_all(checks).await?;
-            let ids = chunk.iter().map(|it| it.restored.id);
-            let new = ids.filter(|id| !self.existing.contains_key(id)).map(|id| id.to_string());
-            let intent = self.begin_change(ItemKind::Topics, new).await?;
+            let new = chunk.iter().filter(|it| !self.existing.contains_key(&it.restored.id));
+            let new = Vec::from_iter(new.map(|it| (it.restored.id, it.points.clone())));
+            let writes = new.iter().map(|(id, points)| self.write_points(*id, points));
+            futures_util::future::try_join_all(writes).await?;
+            let intent =
+                self.begin_change(ItemKind::Topics, new.iter().map(|it| it.0.to_string())).await?;
+            self.points.extend(new);
             let mut refused = BTreeSet::new();
             for topic in chunk {
                 self.create_topic(topic, &mut ends, &mut refused).await?;
@@ -376,21 +385,16 @@ impl Restore<'_> {
         ends: &mut groups::Ends,
         refused: &mut BTreeSet<String>,
     ) -> Result<(), RestoreError> {
-        let topics::PlannedTopic { restored, offsets, old_ends, loaded, left_out } = topic;
+        let topics::PlannedTopic { restored, offsets, old_ends, left_out, .. } = topic;
         let (id, name) = (restored.id, restored.name.clone());
-        let marker = markers::TopicMarker {
-            nonce: 0,
-            ends: offsets.iter().map(|it| it.offsets.end).collect(),
-            epochs: Some(restored.partitions.iter().map(|it| it.leader_epoch.get()).collect()),
-            loaded,
-        };
+        let new_ends = Vec::from_iter(offsets.iter().map(|it| it.offsets.end));
         let has_succeeded = if self.options.dry_run {
             self.is_valid(restored).await?
         } else {
             // A topic that is restored a second time needs a new nonce before it exists. Otherwise
             // a run after an interruption would take its group offsets for already restored.
             if self.markers.contains_key(&id) && !self.existing.contains_key(&id) {
-                self.mark_created((id, &name), marker.clone()).await?;
+                self.mark_created((id, &name), new_ends.clone()).await?;
             }
             let outcome = self.admin.restore_tiered_topic(restored).await;
             refused.extend(in_doubt::is_refused(&outcome).then(|| id.to_string()));
@@ -400,7 +404,7 @@ impl Restore<'_> {
             if self.existing.contains_key(&id) {
                 self.report.notes.push(format!("topic {name} is already restored"));
             } else {
-                self.mark_created((id, &name), marker).await?;
+                self.mark_created((id, &name), new_ends).await?;
             }
             self.report.topics += 1;
             ends.extend(offsets.iter().map(|it| it.partition).zip(old_ends));

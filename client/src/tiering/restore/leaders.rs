@@ -24,20 +24,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How many different errors are shown while waiting.
 const ERRORS_SHOWN: usize = 10;
 
-/// The last leader epoch of the lost cluster in a partition that another cluster has had since.
-///
-/// An upper bound is not enough there. A failback replaces records with those of a promoted mirror,
-/// whose epoch can be lower than the lost cluster's.
-#[derive(Clone, Copy)]
-pub(super) enum LastEpoch {
-    /// The epoch of the last restored record. If the log still has this epoch, then everything
-    /// before the epoch's end offset is the lost cluster's (KIP-101).
-    OfRecord(i32),
-    /// The partition's epoch in the backup, in which no record may have been written. Used if no
-    /// topic marker has the epoch of the last record.
-    OfBackup(i32),
-}
-
 /// What a partition's leader knows about the lost cluster's records.
 #[derive(Clone, Copy)]
 enum Found {
@@ -81,10 +67,10 @@ impl Restore<'_> {
         let (index, bound) = (id.index.get(), self.lost_epochs[&id]);
         let ask = async |epoch| self.epoch_end(view, (topic, index), epoch).await;
         let found = match self.last_epochs.get(&id).copied() {
-            Some(LastEpoch::OfRecord(epoch)) => ask(epoch).await?.filter(|it| it.0 == epoch),
-            // A log that has not reached `bound` may have records of this cluster in the backup's
-            // epoch, so that epoch's end offset cannot be trusted.
-            Some(LastEpoch::OfBackup(epoch)) => ask(bound).await?.and(ask(epoch).await?),
+            // If the log still has the epoch, everything before its end offset is the lost
+            // cluster's (KIP-101).
+            Some(Some(epoch)) => ask(epoch).await?.filter(|it| it.0 == epoch),
+            Some(None) => None,
             None => ask(bound).await?,
         };
         if let Some((_, end)) = found {
@@ -94,17 +80,32 @@ impl Restore<'_> {
         Ok(Found::Unknown(start.offset.unwrap_or(0)))
     }
 
+    /// Asks where the records end that a partition's leader has loaded from the store. `None` if
+    /// its restore point needs no confirmation, or if the leader does not know.
+    async fn loaded_end(
+        &self,
+        view: &TopicView,
+        topic: &str,
+        id: TopicPartition,
+    ) -> Result<Option<i64>, ClientError> {
+        let Some(point) = self.unconfirmed_point(id) else { return Ok(None) };
+        Ok(self.epoch_end(view, (topic, id.index.get()), point.epoch_max).await?.map(|it| it.1))
+    }
+
     /// Lowers `ends` to where the leaders' logs say that the lost cluster's records end. That is
     /// below the plan if a snapshot was corrupt, or if another restored cluster has added records.
-    /// Removes and reports a topic if its leaders do not respond.
-    pub(super) async fn confirm_ends(&mut self, ends: &mut Ends) {
+    /// Also confirms the restore points. Removes and reports a topic if its leaders do not respond.
+    pub(super) async fn confirm_ends(&mut self, ends: &mut Ends) -> Result<(), RestoreError> {
         let (world, mut partitions) =
             (self.store.world, std::mem::take(&mut self.report.partitions));
         let mut deadline = world.now() + CONFIRM_TIMEOUT;
         for all in partitions.chunk_by_mut(|a, b| a.partition.topic == b.partition.topic) {
             let (topic, id) = (all[0].topic.clone(), all[0].partition.topic);
             let mut asked = Vec::from_iter(all);
-            asked.retain(|it| ends.get(&it.partition).is_some_and(|end| *end > 0));
+            asked.retain(|it| {
+                let is_unconfirmed = self.unconfirmed_point(it.partition).is_some();
+                ends.get(&it.partition).is_some_and(|end| *end > 0 || is_unconfirmed)
+            });
             let exists = !self.options.dry_run || self.existing.contains_key(&id);
             if asked.is_empty() || !exists || !self.ask_leaders.contains(&id) {
                 continue;
@@ -112,7 +113,8 @@ impl Restore<'_> {
             let attempt = async || {
                 let (view, mut found) = (self.admin.describe_topic(&topic).await?, Vec::new());
                 for it in &asked {
-                    found.push(self.find_end(&view, &topic, it.partition).await?);
+                    let end = self.find_end(&view, &topic, it.partition).await?;
+                    found.push((end, self.loaded_end(&view, &topic, it.partition).await?));
                 }
                 Ok::<_, ClientError>(found)
             };
@@ -124,13 +126,15 @@ impl Restore<'_> {
             };
             match outcome {
                 Ok(found) => {
-                    for (partition, found) in asked.into_iter().zip(found) {
-                        let planned = ends[&partition.partition];
-                        ends.insert(
-                            partition.partition,
-                            self.confirm_end(partition, planned, found),
-                        );
+                    let mut loaded = Vec::new();
+                    for (offsets, (found, loaded_end)) in asked.into_iter().zip(found) {
+                        let partition = offsets.partition;
+                        if let Some(end) = ends.get_mut(&partition).filter(|it| **it > 0) {
+                            *end = self.confirm_end(offsets, *end, found);
+                        }
+                        loaded.extend(loaded_end.map(|end| (partition, end)));
                     }
+                    self.confirm_points((id, &topic), &loaded).await?;
                     deadline = world.now() + CONFIRM_TIMEOUT;
                 }
                 Err(error) => {
@@ -143,6 +147,7 @@ impl Restore<'_> {
             }
         }
         self.report.partitions = partitions;
+        Ok(())
     }
 
     /// Returns the end of the lost cluster's records in `partition`, given the `planned` upper
@@ -285,8 +290,9 @@ impl Restore<'_> {
             let index = it.partition.1;
             let id =
                 PartitionIndex::new(index).map(|index| TopicPartition { topic: view.id(), index });
-            let marked = id.and_then(|id| self.markers.get(&id.topic)?.epoch(id));
-            let is_restored = match marked.or_else(|| self.lost_epochs.get(&id?).copied()) {
+            let epoch =
+                id.and_then(|id| self.points.get(&id.topic)?.get(id)).map(|it| it.epoch_max);
+            let is_restored = match epoch.or_else(|| self.lost_epochs.get(&id?).copied()) {
                 None => false,
                 Some(epoch) => match self.epoch_end(&view, (topic, index), epoch).await? {
                     None => false,

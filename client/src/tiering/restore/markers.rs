@@ -11,8 +11,8 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use metadata::DecodeError;
 use metadata::remote::backup::BACKUP_BYTES_MAX;
 use metadata::remote::checkpoint::{CheckpointKey, newest_of_cluster};
+use protocol::TopicId;
 use protocol::crc::crc32c;
-use protocol::{TopicId, TopicPartition};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -25,27 +25,13 @@ use crate::tiering::{ObjectReader, ReadError, StoreReader};
 const CONCURRENT_READS: usize = 32;
 
 /// Records that a restore has created a topic in a cluster.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct TopicMarker {
     /// A number that changes if the topic is deleted and restored again. It is derived from the
     /// topic id and the previous marker, so that two concurrent restores write the same one.
     pub(super) nonce: u64,
     /// For each partition, the first offset that the cluster may have written itself.
     pub(super) ends: Vec<i64>,
-    /// For each partition, an upper bound on the leader epochs of the restored records. They may
-    /// include some of another restored cluster. `None` if a later restore wrote the marker.
-    pub(super) epochs: Option<Vec<i32>>,
-    /// What the store had of each partition. Empty if a later restore wrote the marker.
-    #[serde(default)]
-    pub(super) loaded: Vec<Loaded>,
-}
-
-/// The end of a partition's records in the store when its topic was restored.
-#[derive(Clone, Copy, Serialize, Deserialize)]
-pub(super) struct Loaded {
-    /// The leader epoch of the last record, if there is one.
-    pub(super) epoch: Option<i32>,
-    pub(super) end: i64,
 }
 
 fn checksum_line(json: &[u8]) -> String {
@@ -120,15 +106,24 @@ impl Restore<'_> {
         stream::iter(keys).map(read).buffered(CONCURRENT_READS).try_collect().await
     }
 
+    /// Reads the markers in `directory` that are named after the id of one of `topics`.
+    pub(super) async fn read_by_topic<T: DeserializeOwned>(
+        &self,
+        directory: &str,
+        topics: &[FoundTopic],
+    ) -> Result<BTreeMap<TopicId, T>, ReadError> {
+        let ids = BTreeSet::from_iter(topics.iter().map(|it| it.backup.id));
+        let select = |name: &str| name.parse().ok().filter(|id| ids.contains(id));
+        Ok(self.read_markers(directory, select).await?.into_iter().collect())
+    }
+
     /// Reads the markers that the cluster `cluster_id` has for any of `topics`.
     pub(super) async fn topic_markers(
         &self,
         cluster_id: &str,
         topics: &[FoundTopic],
     ) -> Result<BTreeMap<TopicId, TopicMarker>, ReadError> {
-        let ids = BTreeSet::from_iter(topics.iter().map(|it| it.backup.id));
-        let select = |name: &str| name.parse().ok().filter(|id| ids.contains(id));
-        Ok(self.read_markers(&key(cluster_id, "topics"), select).await?.into_iter().collect())
+        self.read_by_topic(&key(cluster_id, "topics"), topics).await
     }
 
     /// Removes from `topics` those that this cluster has or may have deleted since an earlier
@@ -213,17 +208,18 @@ impl Restore<'_> {
         }
     }
 
-    /// Records in the store that a topic is restored. Sets the marker's [`TopicMarker::nonce`], and
-    /// lowers its `ends` to those of an earlier restore of the topic.
+    /// Records in the store that a topic is restored. Lowers `ends` to those of an earlier restore
+    /// of the topic.
     pub(super) async fn mark_created(
         &mut self,
         (topic, name): (TopicId, &str),
-        mut marker: TopicMarker,
+        mut ends: Vec<i64>,
     ) -> Result<(), RestoreError> {
         self.check_marker(topic, name).await?;
-        let earlier = self.markers.get(&topic).inspect(|earlier| earlier.lower(&mut marker.ends));
+        let earlier = self.markers.get(&topic).inspect(|earlier| earlier.lower(&mut ends));
         let id = u128::from_be_bytes(topic.get());
-        marker.nonce = earlier.map_or((id ^ id >> 64) as u64, |it| it.nonce.wrapping_add(1));
+        let nonce = earlier.map_or((id ^ id >> 64) as u64, |it| it.nonce.wrapping_add(1));
+        let marker = TopicMarker { nonce, ends };
         self.write_marker(&topic_key(&self.own_id, topic), &marker).await?;
         self.markers.insert(topic, marker);
         Ok(())
@@ -234,8 +230,7 @@ impl Restore<'_> {
         for (id, name) in self.existing.clone() {
             let ends = Vec::from_iter(partitions_of(id).map_while(|it| ends.get(&it).copied()));
             if !ends.is_empty() && !self.markers.contains_key(&id) {
-                self.mark_created((id, &name), TopicMarker { ends, ..TopicMarker::default() })
-                    .await?;
+                self.mark_created((id, &name), ends).await?;
             }
         }
         Ok(())
@@ -243,16 +238,6 @@ impl Restore<'_> {
 }
 
 impl TopicMarker {
-    /// The entry of [`Self::epochs`] for a partition, if there is one.
-    pub(super) fn epoch(&self, partition: TopicPartition) -> Option<i32> {
-        self.epochs.as_ref()?.get(usize::try_from(partition.index.get()).ok()?).copied()
-    }
-
-    /// The entry of [`Self::loaded`] for a partition, if there is one.
-    pub(super) fn loaded(&self, partition: TopicPartition) -> Option<Loaded> {
-        self.loaded.get(usize::try_from(partition.index.get()).ok()?).copied()
-    }
-
     /// Limits each partition's offset in `ends` to [`Self::ends`], so that a restored group offset
     /// skips no record that was written after the earlier restore.
     pub(super) fn lower(&self, ends: &mut [i64]) {

@@ -13,8 +13,8 @@ use metadata::remote::objects::{Namespace, ObjectKey};
 use metadata::remote::{RemoteLog, RemoteSegment, RestoredPartition, RestoredTopic};
 use protocol::{LeaderEpoch, TopicId, TopicPartition};
 
-use super::leaders::LastEpoch;
-use super::markers::{Loaded, TopicMarker};
+use super::markers::TopicMarker;
+use super::points::{RestorePoint, RestorePoints};
 use super::source::Source;
 use super::{Restore, RestoreError, RestoreEvent, RestoredOffsets, partitions_of};
 use crate::tiering::{ObjectReader, ReadError, complete_segments, reconcile};
@@ -37,8 +37,10 @@ pub(super) struct FoundTopic {
     has_successor: bool,
     /// The topic's marker from each cluster that it was restored into before.
     markers: Vec<TopicMarker>,
-    /// The lost cluster's own marker, if it got the topic from a restore.
-    origin: Option<TopicMarker>,
+    /// The topic's restore points in each of those clusters.
+    points: Vec<RestorePoints>,
+    /// The lost cluster's own restore points, if it got the topic from a restore.
+    origin: Option<RestorePoints>,
     /// The checkpoint that the topic's settings were read from. `None` if they are from the backup,
     /// or from a copy of the checkpoint.
     pub(super) checkpoint_to_copy: Option<CheckpointKey>,
@@ -50,7 +52,7 @@ pub(super) struct PlannedTopic {
     pub(super) offsets: Vec<RestoredOffsets>,
     /// Upper bounds of the [`super::groups::Ends`], which [`Restore::confirm_ends`] may lower.
     pub(super) old_ends: Vec<i64>,
-    pub(super) loaded: Vec<Loaded>,
+    pub(super) points: RestorePoints,
     pub(super) left_out: Vec<String>,
 }
 
@@ -76,6 +78,7 @@ impl FoundTopic {
             was_tiered: false,
             has_successor: false,
             markers: Vec::new(),
+            points: Vec::new(),
             origin: None,
             checkpoint_to_copy: None,
         }
@@ -214,10 +217,11 @@ impl Restore<'_> {
         }
         let mut topics = self.select(topics.into_values().collect())?;
         self.drop_deleted(&mut topics, &keys).await?;
+        self.points = self.read_points(&self.own_id, &topics).await?;
         self.apply_successors(&mut topics, &source.successors, &keys).await?;
         if self.report.cluster_id != self.own_id {
-            let mut markers = self.topic_markers(&self.report.cluster_id, &topics).await?;
-            topics.iter_mut().for_each(|it| it.origin = markers.remove(&it.backup.id));
+            let mut points = self.read_points(&self.report.cluster_id, &topics).await?;
+            topics.iter_mut().for_each(|it| it.origin = points.remove(&it.backup.id));
         }
         Ok(topics)
     }
@@ -231,11 +235,16 @@ impl Restore<'_> {
         keys: &[CheckpointKey],
     ) -> Result<(), RestoreError> {
         for id in successors {
-            let mut markers = match *id == self.own_id {
-                true => self.markers.clone(),
-                false => self.topic_markers(id, topics).await?,
+            let (mut markers, mut points) = match *id == self.own_id {
+                true => (self.markers.clone(), self.points.clone()),
+                false => {
+                    (self.topic_markers(id, topics).await?, self.read_points(id, topics).await?)
+                }
             };
-            topics.iter_mut().for_each(|it| it.markers.extend(markers.remove(&it.backup.id)));
+            for topic in &mut *topics {
+                topic.markers.extend(markers.remove(&topic.backup.id));
+                topic.points.extend(points.remove(&topic.backup.id));
+            }
         }
         let newest = Vec::from_iter(successors.iter().map(|id| newest_of_cluster(id, keys)));
         for topic in topics {
@@ -316,7 +325,7 @@ impl Restore<'_> {
             stream::iter(all.collect::<Vec<_>>()).map(examine).buffered(CONCURRENT_PARTITIONS);
         let mut examined = examined.try_collect::<Vec<_>>().await?.into_iter();
         let mut plan = |topic: FoundTopic| {
-            let FoundTopic { backup, checkpoint_epoch, has_successor, markers, .. } = topic;
+            let FoundTopic { backup, checkpoint_epoch, has_successor, markers, points, .. } = topic;
             let TopicBackup { id, name, replication_factor, configs, partitions } = backup;
             let (mut restored, mut all, mut left_out) = (Vec::new(), Vec::new(), Vec::new());
             let own: Vec<_> = examined.by_ref().take(partitions.len()).collect();
@@ -335,10 +344,8 @@ impl Restore<'_> {
                 let bound = known.get().saturating_add(LEADER_EPOCH_STEP);
                 self.lost_epochs.insert(partition, bound);
                 if (exists || has_successor) && self.report.cluster_id != self.own_id {
-                    let marked = markers.iter().filter_map(|it| it.loaded(partition)?.epoch);
-                    let last = marked.filter(|it| *it <= bound).min();
-                    let last = last.map_or(LastEpoch::OfBackup(known.get()), LastEpoch::OfRecord);
-                    self.last_epochs.insert(partition, last);
+                    let last = points.iter().filter_map(|it| it.get(partition)?.last_epoch);
+                    self.last_epochs.insert(partition, last.filter(|it| *it <= bound).min());
                 }
             }
             self.compacted.extend(is_compacted(&configs).then_some(id));
@@ -361,10 +368,16 @@ impl Restore<'_> {
                 own.iter().map(|it| end(it).min(it.diverges_at.unwrap_or(i64::MAX))),
             );
             markers.iter().for_each(|it| it.lower(&mut old_ends));
-            let loaded = own.iter().map(|it| Loaded { epoch: it.last_epoch, end: it.offsets.end });
-            let loaded = loaded.collect();
+            let mut points = RestorePoints::default();
             for (partition, it) in partitions_of(id).zip(own) {
-                let Examined { offsets, mut lost, .. } = it;
+                let Examined { offsets, mut lost, last_epoch, .. } = it;
+                let leader_epoch = it.restored.leader_epoch.max(other_epoch);
+                points.0.push(RestorePoint {
+                    end: offsets.end,
+                    is_confirmed: false,
+                    last_epoch,
+                    epoch_max: leader_epoch.get(),
+                });
                 let place = format!("partition {} of topic {name}", partition.index);
                 let holes = lost
                     .iter()
@@ -373,8 +386,8 @@ impl Restore<'_> {
                 let end = written.get(&partition).copied().unwrap_or(0);
                 left_out.extend(it.diverges_at.filter(|it| *it < end).map(|first| {
                     format!(
-                        "{place}: the lost cluster's offsets {first}-{}; the store has an earlier \
-                         cluster's records there, and groups continue before those",
+                        "{place}: the lost cluster's offsets {first}-{}; the store may have an \
+                         earlier cluster's records there, and groups continue before those",
                         end - 1
                     )
                 }));
@@ -389,13 +402,15 @@ impl Restore<'_> {
                     missing: lost,
                     is_end_known: written.contains_key(&partition),
                 });
-                let leader_epoch = it.restored.leader_epoch.max(other_epoch);
                 restored.push(RestoredPartition { leader_epoch, ..it.restored });
+            }
+            if let Some(earlier) = self.points.get(&id) {
+                points.keep_last_epochs(earlier);
             }
             let replication_factor = self.options.replication_factor.unwrap_or(replication_factor);
             let restored =
                 RestoredTopic { id, name, replication_factor, configs, partitions: restored };
-            Ok(PlannedTopic { restored, offsets: all, old_ends, loaded, left_out })
+            Ok(PlannedTopic { restored, offsets: all, old_ends, points, left_out })
         };
         let (mut planned, outcomes) =
             (Vec::new(), topics.into_iter().map(&mut plan).collect::<Vec<_>>());
@@ -473,9 +488,10 @@ impl Restore<'_> {
             it.lost.extend((it.offsets.end < log.next()).then_some(it.offsets.end..log.next()));
             // A snapshot from before the lost cluster's own restore may have been incomplete then.
             // That cluster's records from the end of what it loaded differ from the snapshot's.
-            let origin = origin.as_ref().filter(|it| it.epoch(id) >= Some(key.leader_epoch.get()));
-            let loaded = origin.and_then(|it| it.loaded(id));
-            it.diverges_at = loaded.map(|it| it.end.max(0)).filter(|end| *end < it.offsets.end);
+            let point = origin.as_ref().and_then(|it| it.get(id));
+            let point = point.filter(|it| it.epoch_max >= key.leader_epoch.get());
+            let loaded_end = point.map(|it| if it.is_confirmed { it.end.max(0) } else { 0 });
+            it.diverges_at = loaded_end.filter(|end| *end < it.offsets.end);
         }
         Ok(it)
     }

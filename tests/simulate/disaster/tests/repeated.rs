@@ -270,9 +270,11 @@ fn a_cluster_that_was_lost_right_after_its_restore_is_reported_as_incomplete() {
             it.start_empty_cluster().await;
             let from_cluster = it.site.admin().await.describe_cluster().await.unwrap().cluster_id;
             it.repeat(&options).await;
-            it.world.sleep(ran).await;
-            // This changes nothing, and so needs no backup.
-            it.repeat(&options).await;
+            if !ran.is_zero() {
+                it.world.sleep(ran).await;
+                // This changes nothing, and so needs no backup.
+                it.repeat(&options).await;
+            }
             it.start_empty_cluster().await;
             let report = it.repeat(&RestoreOptions { from_cluster, ..options.clone() }).await;
             let is_advised = report.left_out.iter().any(|it| it.contains(NOT_BACKED_UP));

@@ -43,8 +43,8 @@ impl Schedule {
         (options, offsets)
     }
 
-    async fn remove_topic_markers(&self) {
-        let directory = format!("restored/{}/topics/", self.cluster_id().await.unwrap());
+    async fn remove_markers(&self, directory: &str) {
+        let directory = format!("restored/{}/{directory}/", self.cluster_id().await.unwrap());
         self.objects.with_objects(|all| all.retain(|key, _| !key.starts_with(&directory)));
     }
 }
@@ -85,7 +85,7 @@ fn a_group_keeps_its_offset_in_a_topic_that_is_no_longer_compacted() {
         run(async |it| {
             let (options, offsets) = it.restore_without_offsets().await;
             if !has_markers {
-                it.remove_topic_markers().await;
+                it.remove_markers("topics").await;
             }
             let (admin, policy) = (it.site.admin().await, changes(&[("cleanup.policy", "delete")]));
             admin.alter_configs(COMPACTED, &policy).await.unwrap();
@@ -111,7 +111,10 @@ fn a_group_keeps_its_offset_in_a_topic_that_is_no_longer_compacted() {
 #[test]
 fn a_group_skips_no_record_of_another_cluster_that_was_restored_from_the_same_original() {
     // Without the second cluster's backup, the third one cannot choose higher leader epochs.
-    for (is_backup_seen, is_lost_again) in [(true, false), (true, true), (false, false)] {
+    // An earlier release wrote no restore points.
+    for case @ (is_backup_seen, is_lost_again, has_points) in
+        [(true, false, true), (true, true, true), (false, false, true), (false, false, false)]
+    {
         run(async |it| {
             let original = RestoreOptions { allow_outdated: true, ..it.prepare(5).await };
             let mut expected = it.consume_all("other").await;
@@ -135,18 +138,21 @@ fn a_group_skips_no_record_of_another_cluster_that_was_restored_from_the_same_or
 
             it.repeat(&original).await;
             it.objects.with_objects(|all| all.extend(hidden));
-            it.remove_topic_markers().await;
+            it.remove_markers("topics").await;
+            if !has_points {
+                it.remove_markers("restore-points").await;
+            }
             it.write(20).await;
             it.take(Step::Wait).await;
             if is_lost_again {
                 it.start_empty_cluster().await;
             }
             let notes = it.repeat(&second).await.notes;
-            assert_eq!(notes.iter().any(|it| it.ends_with("set to its start")), !is_backup_seen);
-            if !is_backup_seen {
+            assert_eq!(notes.iter().any(|it| it.ends_with("set to its start")), !has_points);
+            if !has_points {
                 expected.iter_mut().for_each(|it| it.offset = 0);
             }
-            assert_eq!(it.offsets_of("late").await, expected, "{is_backup_seen} {is_lost_again}");
+            assert_eq!(it.offsets_of("late").await, expected, "{case:?}");
         });
     }
 }
@@ -171,7 +177,7 @@ fn a_suspended_restore_stops_if_another_one_has_restored_its_topics() {
             // Suspended before its plan, it must notice the new topics even without their markers.
             let markers = it.objects.with_objects(|all| all.clone());
             if written == "checkpoint-copies/" {
-                it.remove_topic_markers().await;
+                it.remove_markers("topics").await;
             }
 
             let outcome = suspended.await;
@@ -234,6 +240,62 @@ fn a_group_skips_no_record_of_a_snapshot_that_was_missing_during_the_first_resto
         let left_out = it.repeat(&options).await.left_out;
         assert!(matches!(&left_out[..], [it] if it.contains("offsets 0-1;")), "{left_out:?}");
         assert_eq!(it.offsets_of("group").await[0].offset, 0);
+    });
+}
+
+#[test]
+fn a_group_skips_no_record_of_a_snapshot_that_was_corrupt_during_the_first_restore() {
+    // The first restore is either suspended or killed while the leader cannot load the snapshot.
+    for is_killed in [false, true] {
+        run(async |it| {
+            let options = it.prepare(5).await;
+            it.start_empty_cluster().await;
+            it.set_defaults(&changes(&[("remote.log.snapshot.interval.ms", "-1")])).await;
+            let mut snapshot = it.objects.with_objects(|all| all.clone());
+            snapshot.retain(|key, _| key.starts_with("snapshot"));
+            let is_data = |key: &str| key.starts_with("snapshots/") && key.ends_with(".data");
+            it.objects.with_objects(|all| {
+                for (_, bytes) in all.iter_mut().filter(|it| is_data(it.0)) {
+                    *bytes = vec![0; bytes.len()].into();
+                }
+            });
+            {
+                let mut first = pin!(it.restore_with(&options));
+                assert!(it.world.timeout(QUIET * 2, &mut first).await.is_err());
+                it.objects.with_objects(|all| all.retain(|key, _| !is_data(key)));
+                it.world.sleep(QUIET * 5).await;
+                if !is_killed {
+                    first.await.unwrap();
+                }
+            }
+
+            it.write(6).await;
+            assert_eq!(it.consume_all("group").await[0].offset, 2);
+            let options = RestoreOptions { from_cluster: it.cluster_id().await, ..options };
+            it.start_empty_cluster().await;
+            it.objects.with_objects(|all| all.extend(snapshot));
+
+            let left_out = it.repeat(&options).await.left_out;
+            assert!(left_out.iter().any(|it| it.contains("offsets 0-1;")), "{left_out:?}");
+            assert_eq!(it.offsets_of("group").await[0].offset, 0, "{is_killed}");
+        });
+    }
+}
+
+#[test]
+fn a_group_keeps_its_offset_in_a_snapshot_that_two_restores_have_loaded() {
+    run(async |it| {
+        let options = it.prepare(5).await;
+        let offsets = it.consume_all("other").await;
+        it.start_empty_cluster().await;
+        it.set_defaults(&changes(&[("remote.log.snapshot.interval.ms", "-1")])).await;
+        it.repeat(&options).await;
+        it.world.sleep(QUIET).await;
+        let options = RestoreOptions { from_cluster: it.cluster_id().await, ..options };
+        it.start_empty_cluster().await;
+
+        assert_eq!(it.repeat(&options).await.left_out, [""; 0]);
+        assert_eq!(it.offsets_of("other").await, offsets);
     });
 }
 
