@@ -180,10 +180,10 @@ struct Restore<'a> {
     points: BTreeMap<TopicId, points::RestorePoints>,
     /// For each partition, an upper bound on the leader epochs of the lost cluster's records.
     lost_epochs: BTreeMap<TopicPartition, i32>,
-    /// For each partition that was restored before, the epoch of the lost cluster's last restored
-    /// record, if a restore point has it. An upper bound is not enough there: a failback replaces
-    /// records with those of a promoted mirror, whose epoch can be lower than the lost cluster's.
-    last_epochs: BTreeMap<TopicPartition, Option<i32>>,
+    /// For each partition that was restored before, the lost cluster's last epochs with their end
+    /// offsets. Empty if no restore point has them. An upper bound is not enough there: a failback
+    /// copies records of another cluster, whose epochs can be lower than the lost cluster's.
+    epoch_ends: BTreeMap<TopicPartition, Vec<(i32, i64)>>,
     /// The restored topics whose leaders load a snapshot.
     compacted: BTreeSet<TopicId>,
     /// The restored topics for which only the leaders know where the lost cluster's records end.
@@ -207,7 +207,7 @@ pub async fn restore(
         let message = "the new cluster uses an older format level; run 'corelog cluster finalize'";
         return Err(RestoreError::Options(message.to_owned()));
     }
-    let (existing, markers, points, lost_epochs, last_epochs, compacted, ask_leaders, report) =
+    let (existing, markers, points, lost_epochs, epoch_ends, compacted, ask_leaders, report) =
         Default::default();
     let mut this = Restore {
         cluster,
@@ -220,7 +220,7 @@ pub async fn restore(
         markers,
         points,
         lost_epochs,
-        last_epochs,
+        epoch_ends,
         compacted,
         ask_leaders,
         report,

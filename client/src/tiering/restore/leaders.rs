@@ -8,7 +8,7 @@ use protocol::{PartitionIndex, TopicPartition};
 
 use super::groups::Ends;
 use super::{Restore, RestoreError, RestoreEvent, RestoredOffsets};
-use crate::{ClientError, OffsetQuery, OpenTransaction, TopicView};
+use crate::{ClientError, ErrorCode, OffsetQuery, OpenTransaction, TopicView};
 
 /// How long to wait for leaders if none of them finishes a partition and one reports an error.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -66,14 +66,14 @@ impl Restore<'_> {
     ) -> Result<Found, ClientError> {
         let (index, bound) = (id.index.get(), self.lost_epochs[&id]);
         let ask = async |epoch| self.epoch_end(view, (topic, index), epoch).await;
-        let found = match self.last_epochs.get(&id).copied() {
-            // If the log still has the epoch, everything before its end offset is the lost
-            // cluster's (KIP-101).
-            Some(Some(epoch)) => ask(epoch).await?.filter(|it| it.0 == epoch),
-            Some(None) => None,
-            None => ask(bound).await?,
-        };
-        if let Some((_, end)) = found {
+        if let Some(known) = self.epoch_ends.get(&id) {
+            // Two logs are equal up to the lower of their end offsets of a common epoch (KIP-279).
+            for &(epoch, known_end) in known.iter().rev() {
+                if let Some((_, end)) = ask(epoch).await?.filter(|it| it.0 == epoch) {
+                    return Ok(Found::End(end.min(known_end)));
+                }
+            }
+        } else if let Some((_, end)) = ask(bound).await? {
             return Ok(Found::End(end));
         }
         let start = self.admin.list_offset(topic, index, OffsetQuery::Earliest).await?;
@@ -166,13 +166,14 @@ impl Restore<'_> {
             }
             // A cluster's own backup has the partition's current epoch.
             Found::Unknown(_) if self.report.cluster_id == self.own_id => planned.min(offsets.end),
+            Found::Unknown(start) if start >= planned => planned,
             Found::Unknown(start) => {
                 self.report.notes.push(format!(
                     "partition {} of topic {topic} may have other records than cluster {} had, so \
                      offsets restored in it are set to its start",
                     partition.index, self.report.cluster_id
                 ));
-                start.min(planned)
+                start
             }
         }
     }
@@ -256,6 +257,10 @@ impl Restore<'_> {
                             "topic {topic} has {count} hanging transactions that may be this cluster's \
                              own, and were not aborted; see 'corelog transaction hanging'"
                         ));
+                    }
+                    // The topic has become a mirror, whose transactions only its source ends.
+                    Err(ClientError::Rejected { code: ErrorCode::PolicyViolation, .. }) => {
+                        break None;
                     }
                     Err(error) if world.now() >= deadline => {
                         break Some(format!(

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use metadata::remote::RemoteSegment;
 use protocol::{TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 
@@ -14,37 +15,67 @@ use super::{Restore, RestoreError, markers};
 use crate::tiering::ReadError;
 
 const DIRECTORY: &str = "restore-points";
+/// The most leader epochs that a restore point lists. A partition can have any number.
+const EPOCHS_MAX: usize = 16;
 
-/// The end of a partition's records in the store when its topic was restored.
-#[derive(Clone, Copy, Serialize, Deserialize)]
+/// What a restore has found of a partition in the store.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct StoredLog {
+    /// The last leader epochs in ascending order, each with the end offset of the last segment that
+    /// ends in it.
+    pub(super) epoch_ends: Vec<(i32, i64)>,
+    /// The leader epoch in which the checkpoint was written, if the records are a snapshot.
+    snapshot_epoch: Option<i32>,
+}
+
+/// Where the records end that were restored into a partition.
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct RestorePoint {
     /// The offset after the last record.
     pub(super) end: i64,
     /// Whether the leader has confirmed `end`. It loads less if a snapshot is corrupt.
     pub(super) is_confirmed: bool,
-    /// The leader epoch of the last record, if there is one. If the topic was restored into this
-    /// cluster more than once, the lowest such epoch.
-    pub(super) last_epoch: Option<i32>,
     /// An upper bound on the leader epochs of the restored records, which may include some of
     /// another restored cluster. The new cluster's own epochs are above it.
     pub(super) epoch_max: i32,
+    /// What the first restore into this cluster has found. A later one, after a deletion of the
+    /// topic, may find this cluster's own records.
+    pub(super) stored: StoredLog,
 }
 
 /// The restore points of a topic in one cluster, by partition index.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct RestorePoints(pub(super) Vec<RestorePoint>);
 
-impl RestorePoints {
-    pub(super) fn get(&self, partition: TopicPartition) -> Option<RestorePoint> {
-        self.0.get(partition.index.get().unsigned_abs() as usize).copied()
+impl StoredLog {
+    pub(super) fn new(segments: &[RemoteSegment], snapshot_epoch: Option<i32>) -> Self {
+        let with_records = segments.iter().filter(|it| it.last_epoch >= 0);
+        let mut ends = Vec::from_iter(with_records.map(|it| (it.last_epoch, it.name.end)).rev());
+        ends.dedup_by_key(|it| it.0);
+        ends.truncate(EPOCHS_MAX);
+        ends.reverse();
+        Self { epoch_ends: ends, snapshot_epoch }
     }
 
-    /// Keeps the lower last epochs of an `earlier` restore into the same cluster. The store may
-    /// now end with that cluster's own records, which do not show where the lost cluster's end.
-    pub(super) fn keep_last_epochs(&mut self, earlier: &Self) {
-        for (point, earlier) in self.0.iter_mut().zip(&earlier.0) {
-            point.last_epoch = point.last_epoch.into_iter().chain(earlier.last_epoch).min();
-        }
+    /// The offset from which a snapshot has records that the cluster with the restore point
+    /// `origin` may never have had. A snapshot from before that restore may have been incomplete.
+    pub(super) fn diverges_from(&self, origin: &RestorePoint) -> Option<i64> {
+        let is_older = self.snapshot_epoch? <= origin.epoch_max;
+        let loaded_end = if origin.is_confirmed { origin.end.max(0) } else { 0 };
+        (is_older && loaded_end < self.epoch_ends.last()?.1).then_some(loaded_end)
+    }
+}
+
+impl RestorePoints {
+    pub(super) fn get(&self, partition: TopicPartition) -> Option<&RestorePoint> {
+        self.0.get(partition.index.get().unsigned_abs() as usize)
+    }
+
+    /// What the first of the restores in `all` has found. Only that is known to be what the lost
+    /// cluster left: a failback in a restored cluster replaces records in the store too.
+    pub(super) fn first_stored(all: &[Self], partition: TopicPartition) -> Option<&StoredLog> {
+        let points = all.iter().filter_map(|it| it.get(partition));
+        points.min_by_key(|it| (it.epoch_max, it.end)).map(|it| &it.stored)
     }
 }
 
@@ -70,7 +101,7 @@ impl Restore<'_> {
     }
 
     /// A partition's restore point in this cluster, if it has records and is not yet confirmed.
-    pub(super) fn unconfirmed_point(&self, partition: TopicPartition) -> Option<RestorePoint> {
+    pub(super) fn unconfirmed_point(&self, partition: TopicPartition) -> Option<&RestorePoint> {
         self.points
             .get(&partition.topic)?
             .get(partition)

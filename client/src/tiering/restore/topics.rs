@@ -10,11 +10,11 @@ use metadata::recovery::{LEADER_EPOCH_STEP, generation};
 use metadata::remote::backup::{PartitionBackup, TopicBackup, missing_offsets};
 use metadata::remote::checkpoint::{Checkpoint, CheckpointKey, newest_of_cluster};
 use metadata::remote::objects::{Namespace, ObjectKey};
-use metadata::remote::{RemoteLog, RemoteSegment, RestoredPartition, RestoredTopic};
+use metadata::remote::{RemoteLog, RestoredPartition, RestoredTopic};
 use protocol::{LeaderEpoch, TopicId, TopicPartition};
 
 use super::markers::TopicMarker;
-use super::points::{RestorePoint, RestorePoints};
+use super::points::{RestorePoint, RestorePoints, StoredLog};
 use super::source::Source;
 use super::{Restore, RestoreError, RestoreEvent, RestoredOffsets, partitions_of};
 use crate::tiering::{ObjectReader, ReadError, complete_segments, reconcile};
@@ -60,8 +60,7 @@ pub(super) struct PlannedTopic {
 struct Examined {
     restored: RestoredPartition,
     offsets: Range<i64>,
-    /// The leader epoch of the last record.
-    last_epoch: Option<i32>,
+    stored: StoredLog,
     /// The offsets that were in the store and no longer are.
     lost: Vec<Range<i64>>,
     /// The offset from which the store has records of an earlier cluster that the lost one never
@@ -325,17 +324,16 @@ impl Restore<'_> {
             stream::iter(all.collect::<Vec<_>>()).map(examine).buffered(CONCURRENT_PARTITIONS);
         let mut examined = examined.try_collect::<Vec<_>>().await?.into_iter();
         let mut plan = |topic: FoundTopic| {
-            let FoundTopic { backup, checkpoint_epoch, has_successor, markers, points, .. } = topic;
+            let FoundTopic {
+                backup, checkpoint_epoch, has_successor, markers, points, origin, ..
+            } = topic;
             let TopicBackup { id, name, replication_factor, configs, partitions } = backup;
             let (mut restored, mut all, mut left_out) = (Vec::new(), Vec::new(), Vec::new());
             let own: Vec<_> = examined.by_ref().take(partitions.len()).collect();
             let own = own.into_iter().collect::<Result<Vec<_>, _>>();
             let mut own = own.map_err(|error| format!("topic {name}: {error}"))?;
-            // Only a cluster that was itself restored can have missed another cluster's objects. In
-            // any other, a segment beyond the backup's end is its own uncommitted upload.
-            own.iter_mut().filter(|_| !was_restored).for_each(|it| it.diverges_at = None);
             let exists = self.existing.contains_key(&id);
-            for (partition, known) in partitions_of(id).zip(&partitions) {
+            for ((partition, known), it) in partitions_of(id).zip(&partitions).zip(&mut own) {
                 // A partition that is newer than the backup has epoch 0 here.
                 let is_new = known.leader_epoch == LeaderEpoch::ZERO;
                 let known = if is_new { checkpoint_epoch } else { known.leader_epoch };
@@ -343,10 +341,19 @@ impl Restore<'_> {
                 // later cluster are above the bound.
                 let bound = known.get().saturating_add(LEADER_EPOCH_STEP);
                 self.lost_epochs.insert(partition, bound);
+                let mut stored = &it.stored;
                 if (exists || has_successor) && self.report.cluster_id != self.own_id {
-                    let last = points.iter().filter_map(|it| it.get(partition)?.last_epoch);
-                    self.last_epochs.insert(partition, last.filter(|it| *it <= bound).min());
+                    let first = RestorePoints::first_stored(&points, partition);
+                    let ends = first.iter().flat_map(|it| &it.epoch_ends).copied();
+                    self.epoch_ends.insert(partition, ends.filter(|it| it.0 <= bound).collect());
+                    stored = first.unwrap_or(stored);
                 }
+                let origin = origin.as_ref().and_then(|it| it.get(partition));
+                // Only a cluster that was itself restored can have missed another cluster's
+                // objects. In any other, a segment beyond the backup's end is its own uncommitted
+                // upload.
+                it.diverges_at = (it.diverges_at.filter(|_| was_restored))
+                    .or_else(|| stored.diverges_from(origin?));
             }
             self.compacted.extend(is_compacted(&configs).then_some(id));
             let other_epoch =
@@ -370,13 +377,14 @@ impl Restore<'_> {
             markers.iter().for_each(|it| it.lower(&mut old_ends));
             let mut points = RestorePoints::default();
             for (partition, it) in partitions_of(id).zip(own) {
-                let Examined { offsets, mut lost, last_epoch, .. } = it;
+                let Examined { offsets, mut lost, stored, .. } = it;
                 let leader_epoch = it.restored.leader_epoch.max(other_epoch);
+                let earlier = self.points.get(&id).and_then(|it| it.get(partition));
                 points.0.push(RestorePoint {
                     end: offsets.end,
                     is_confirmed: false,
-                    last_epoch,
                     epoch_max: leader_epoch.get(),
+                    stored: earlier.map_or(stored, |it| it.stored.clone()),
                 });
                 let place = format!("partition {} of topic {name}", partition.index);
                 let holes = lost
@@ -404,9 +412,6 @@ impl Restore<'_> {
                 });
                 restored.push(RestoredPartition { leader_epoch, ..it.restored });
             }
-            if let Some(earlier) = self.points.get(&id) {
-                points.keep_last_epochs(earlier);
-            }
             let replication_factor = self.options.replication_factor.unwrap_or(replication_factor);
             let restored =
                 RestoredTopic { id, name, replication_factor, configs, partitions: restored };
@@ -428,7 +433,7 @@ impl Restore<'_> {
 
     async fn examine(
         &self,
-        FoundTopic { backup: topic, was_tiered, origin, .. }: &FoundTopic,
+        FoundTopic { backup: topic, was_tiered, .. }: &FoundTopic,
         id: TopicPartition,
         known: &PartitionBackup,
     ) -> Result<Examined, ReadError> {
@@ -437,7 +442,7 @@ impl Restore<'_> {
         let mut it = Examined {
             restored,
             offsets: 0..0,
-            last_epoch: None,
+            stored: StoredLog::default(),
             lost: Vec::new(),
             diverges_at: None,
         };
@@ -448,7 +453,7 @@ impl Restore<'_> {
             let (start, segments) = (found.start, &found.segments);
             let first = segments.first().map_or(start, |it| it.name.base.max(start));
             it.offsets = first..segments.last().map_or(start, |it| it.name.end);
-            it.last_epoch = last_epoch(segments);
+            it.stored = StoredLog::new(segments, None);
             let committed = if found.generation == known.generation { known.next } else { 0 };
             let committed = committed.max(found.committed_end);
             // If no upload is known to have been committed, the offsets before the first segment
@@ -483,22 +488,12 @@ impl Restore<'_> {
         {
             it.restored.leader_epoch = it.restored.leader_epoch.max(key.leader_epoch);
             let usable = complete_segments(&self.store, id, &log).await?;
-            it.last_epoch = last_epoch(usable);
+            it.stored = StoredLog::new(usable, Some(key.leader_epoch.get()));
             it.offsets = log.start()..usable.last().map_or(log.start(), |it| it.name.end);
             it.lost.extend((it.offsets.end < log.next()).then_some(it.offsets.end..log.next()));
-            // A snapshot from before the lost cluster's own restore may have been incomplete then.
-            // That cluster's records from the end of what it loaded differ from the snapshot's.
-            let point = origin.as_ref().and_then(|it| it.get(id));
-            let point = point.filter(|it| it.epoch_max >= key.leader_epoch.get());
-            let loaded_end = point.map(|it| if it.is_confirmed { it.end.max(0) } else { 0 });
-            it.diverges_at = loaded_end.filter(|end| *end < it.offsets.end);
         }
         Ok(it)
     }
-}
-
-fn last_epoch(segments: &[RemoteSegment]) -> Option<i32> {
-    segments.iter().rev().map(|it| it.last_epoch).find(|it| *it >= 0)
 }
 
 fn is_compacted(configs: &metadata::image::ConfigMap) -> bool {

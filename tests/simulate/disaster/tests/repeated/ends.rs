@@ -237,9 +237,17 @@ fn a_group_skips_no_record_of_a_snapshot_that_was_missing_during_the_first_resto
         it.start_empty_cluster().await;
         it.objects.with_objects(|all| all.extend(snapshot));
 
-        let left_out = it.repeat(&options).await.left_out;
-        assert!(matches!(&left_out[..], [it] if it.contains("offsets 0-1;")), "{left_out:?}");
-        assert_eq!(it.offsets_of("group").await[0].offset, 0);
+        // By the second restore, the first one's cluster has written its own checkpoint.
+        let options = RestoreOptions { allow_outdated: true, ..options };
+        for _ in 0..2 {
+            let left_out = it.repeat(&options).await.left_out;
+            assert!(matches!(&left_out[..], [it] if it.contains("offsets 0-1;")), "{left_out:?}");
+            assert_eq!(it.offsets_of("group").await[0].offset, 0);
+            it.set_defaults(&changes(&[("remote.log.snapshot.interval.ms", "2000")])).await;
+            it.write(3).await;
+            it.take(Step::Wait).await;
+            it.start_empty_cluster().await;
+        }
     });
 }
 
@@ -280,6 +288,41 @@ fn a_group_skips_no_record_of_a_snapshot_that_was_corrupt_during_the_first_resto
             assert_eq!(it.offsets_of("group").await[0].offset, 0, "{is_killed}");
         });
     }
+}
+
+#[test]
+fn a_group_keeps_its_offset_if_the_last_epoch_of_a_snapshot_is_corrupt() {
+    run(async |it| {
+        let options = it.prepare(5).await;
+        // A large snapshot is extended instead of being written again.
+        let producer = Producer::new(&it.site.connect().await, ProducerConfig::default()).unwrap();
+        let record = Record::to(COMPACTED).key(b"key").value(&[0; 30_000]);
+        producer.send(record).await.unwrap().await.unwrap();
+        let offsets = it.consume_all("other").await;
+        let intact = it.objects.with_objects(|all| all.clone());
+        for broker in BROKERS {
+            it.fail(broker).await;
+            it.site.heal();
+            it.world.sleep(QUIET).await;
+        }
+        it.write(1).await;
+        it.take(Step::Wait).await;
+        it.start_empty_cluster().await;
+        let is_new = |key: &str| {
+            key.starts_with("snapshots/") && key.ends_with(".data") && !intact.contains_key(key)
+        };
+        it.objects.with_objects(|all| {
+            for (_, bytes) in all.iter_mut().filter(|it| is_new(it.0)) {
+                *bytes = vec![0; bytes.len()].into();
+            }
+        });
+        assert!(it.world.timeout(QUIET * 2, it.restore_with(&options)).await.is_err());
+        it.objects.with_objects(|all| all.retain(|key, _| !is_new(key)));
+        it.world.sleep(QUIET * 5).await;
+
+        it.repeat(&options).await;
+        assert_eq!(it.offsets_of("other").await, offsets);
+    });
 }
 
 #[test]
