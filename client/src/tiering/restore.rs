@@ -184,6 +184,8 @@ struct Restore<'a> {
     /// offsets. Empty if no restore point has them. An upper bound is not enough there: a failback
     /// copies records of another cluster, whose epochs can be lower than the lost cluster's.
     epoch_ends: BTreeMap<TopicPartition, Vec<(i32, i64)>>,
+    /// The log start offsets that the leaders have reported.
+    log_starts: BTreeMap<TopicPartition, i64>,
     /// The restored topics whose leaders load a snapshot.
     compacted: BTreeSet<TopicId>,
     /// The restored topics for which only the leaders know where the lost cluster's records end.
@@ -207,8 +209,8 @@ pub async fn restore(
         let message = "the new cluster uses an older format level; run 'corelog cluster finalize'";
         return Err(RestoreError::Options(message.to_owned()));
     }
-    let (existing, markers, points, lost_epochs, epoch_ends, compacted, ask_leaders, report) =
-        Default::default();
+    let (existing, markers, points, compacted, ask_leaders, report) = Default::default();
+    let (lost_epochs, epoch_ends, log_starts) = Default::default();
     let mut this = Restore {
         cluster,
         admin,
@@ -221,6 +223,7 @@ pub async fn restore(
         points,
         lost_epochs,
         epoch_ends,
+        log_starts,
         compacted,
         ask_leaders,
         report,

@@ -1,6 +1,7 @@
 //! Restores the offsets of consumer groups.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use metadata::remote::backup::{Backup, OffsetBackup};
@@ -84,8 +85,13 @@ impl Restore<'_> {
             |group: &str, partition: &TopicPartition| format!("{} {group}", nonce(partition));
         let commit = |it: &&OffsetBackup| {
             let partition = restored[&it.partition];
-            // New records get the missing offsets, and the group must not skip them.
-            let offset = it.offset.min(ends[&it.partition]).min(partition.offsets.end);
+            let start = match self.log_starts.get(&it.partition) {
+                Some(start) => *start,
+                None if self.existing.contains_key(&it.partition.topic) => 0,
+                None => partition.offsets.start,
+            };
+            let end = ends[&it.partition].min(partition.offsets.end);
+            let offset = restored_offset(it.offset, start..end, &partition.missing);
             let metadata = if offset == it.offset { it.metadata.clone() } else { String::new() };
             let (topic, partition) = (partition.topic.clone(), it.partition.index.get());
             (GroupOffset { topic, partition, offset }, metadata)
@@ -152,6 +158,18 @@ impl Restore<'_> {
     }
 }
 
+/// Returns the offset for a group that had committed `offset`. `restored` is from the log start to
+/// the end of the lost cluster's records, which may be lower.
+fn restored_offset(offset: i64, restored: Range<i64>, missing: &[Range<i64>]) -> i64 {
+    if offset > restored.end || missing.iter().any(|it| it.contains(&offset)) {
+        // New records get the offsets above the end, and the group must not skip them. Below the
+        // log start, a consumer with `auto.offset.reset=latest` would skip the whole log.
+        offset.min(restored.end).max(restored.start)
+    } else {
+        offset
+    }
+}
+
 fn is_rejected(outcome: &Result<(), ClientError>, expected: ErrorCode) -> bool {
     matches!(outcome, Err(ClientError::Rejected { code, .. }) if *code == expected)
 }
@@ -196,4 +214,19 @@ async fn commit_new(
         }
     }
     (Ok(()), true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_offset_is_moved_into_the_log_only_if_the_restore_has_lost_its_record() {
+        let missing = [3..5, 20..30];
+        // Retention had deleted offset 1, so the group was out of range in the lost cluster too.
+        for (offset, expected) in [(1, 1), (3, 5), (10, 10), (20, 20), (25, 20), (40, 20)] {
+            assert_eq!(restored_offset(offset, 5..20, &missing), expected, "{offset}");
+        }
+        assert_eq!(restored_offset(10, Range { start: 5, end: 0 }, &[]), 5);
+    }
 }

@@ -24,13 +24,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How many different errors are shown while waiting.
 const ERRORS_SHOWN: usize = 10;
 
-/// What a partition's leader knows about the lost cluster's records.
-#[derive(Clone, Copy)]
-enum Found {
-    /// They end at this offset.
-    End(i64),
-    /// The log may have none of them. It starts at this offset.
-    Unknown(i64),
+/// What a partition's leader knows about its log.
+struct Found {
+    /// The log start offset.
+    start: i64,
+    /// Where the lost cluster's records end. `None` if the log may have none of them.
+    lost_end: Option<i64>,
+    /// Where the records end that the leader has loaded, if the restore point is unconfirmed.
+    loaded_end: Option<i64>,
 }
 
 /// The numbers of hanging transactions that a restore has left open in a topic.
@@ -58,38 +59,31 @@ impl Restore<'_> {
         self.cluster.peer(leader).await?.epoch_end((topic, partition), epoch).await
     }
 
-    async fn find_end(
+    async fn ask_leader(
         &self,
         view: &TopicView,
         topic: &str,
         id: TopicPartition,
     ) -> Result<Found, ClientError> {
-        let (index, bound) = (id.index.get(), self.lost_epochs[&id]);
+        let index = id.index.get();
         let ask = async |epoch| self.epoch_end(view, (topic, index), epoch).await;
+        let (mut lost_end, mut loaded_end) = (None, None);
         if let Some(known) = self.epoch_ends.get(&id) {
             // Two logs are equal up to the lower of their end offsets of a common epoch (KIP-279).
             for &(epoch, known_end) in known.iter().rev() {
                 if let Some((_, end)) = ask(epoch).await?.filter(|it| it.0 == epoch) {
-                    return Ok(Found::End(end.min(known_end)));
+                    lost_end = Some(end.min(known_end));
+                    break;
                 }
             }
-        } else if let Some((_, end)) = ask(bound).await? {
-            return Ok(Found::End(end));
+        } else {
+            lost_end = ask(self.lost_epochs[&id]).await?.map(|it| it.1);
+        }
+        if let Some(point) = self.unconfirmed_point(id) {
+            loaded_end = ask(point.epoch_max).await?.map(|it| it.1);
         }
         let start = self.admin.list_offset(topic, index, OffsetQuery::Earliest).await?;
-        Ok(Found::Unknown(start.offset.unwrap_or(0)))
-    }
-
-    /// Asks where the records end that a partition's leader has loaded from the store. `None` if
-    /// its restore point needs no confirmation, or if the leader does not know.
-    async fn loaded_end(
-        &self,
-        view: &TopicView,
-        topic: &str,
-        id: TopicPartition,
-    ) -> Result<Option<i64>, ClientError> {
-        let Some(point) = self.unconfirmed_point(id) else { return Ok(None) };
-        Ok(self.epoch_end(view, (topic, id.index.get()), point.epoch_max).await?.map(|it| it.1))
+        Ok(Found { start: start.offset.unwrap_or(0), lost_end, loaded_end })
     }
 
     /// Lowers `ends` to where the leaders' logs say that the lost cluster's records end. That is
@@ -103,8 +97,9 @@ impl Restore<'_> {
             let (topic, id) = (all[0].topic.clone(), all[0].partition.topic);
             let mut asked = Vec::from_iter(all);
             asked.retain(|it| {
-                let is_unconfirmed = self.unconfirmed_point(it.partition).is_some();
-                ends.get(&it.partition).is_some_and(|end| *end > 0 || is_unconfirmed)
+                let has_records =
+                    it.offsets.end > 0 || self.unconfirmed_point(it.partition).is_some();
+                ends.get(&it.partition).is_some_and(|end| *end > 0 || has_records)
             });
             let exists = !self.options.dry_run || self.existing.contains_key(&id);
             if asked.is_empty() || !exists || !self.ask_leaders.contains(&id) {
@@ -113,8 +108,7 @@ impl Restore<'_> {
             let attempt = async || {
                 let (view, mut found) = (self.admin.describe_topic(&topic).await?, Vec::new());
                 for it in &asked {
-                    let end = self.find_end(&view, &topic, it.partition).await?;
-                    found.push((end, self.loaded_end(&view, &topic, it.partition).await?));
+                    found.push(self.ask_leader(&view, &topic, it.partition).await?);
                 }
                 Ok::<_, ClientError>(found)
             };
@@ -127,12 +121,13 @@ impl Restore<'_> {
             match outcome {
                 Ok(found) => {
                     let mut loaded = Vec::new();
-                    for (offsets, (found, loaded_end)) in asked.into_iter().zip(found) {
+                    for (offsets, found) in asked.into_iter().zip(found) {
                         let partition = offsets.partition;
                         if let Some(end) = ends.get_mut(&partition).filter(|it| **it > 0) {
-                            *end = self.confirm_end(offsets, *end, found);
+                            *end = self.confirm_end(offsets, *end, &found);
                         }
-                        loaded.extend(loaded_end.map(|end| (partition, end)));
+                        self.log_starts.insert(partition, found.start);
+                        loaded.extend(found.loaded_end.map(|end| (partition, end)));
                     }
                     self.confirm_points((id, &topic), &loaded).await?;
                     deadline = world.now() + CONFIRM_TIMEOUT;
@@ -152,10 +147,10 @@ impl Restore<'_> {
 
     /// Returns the end of the lost cluster's records in `partition`, given the `planned` upper
     /// bound and the leader's response. Adds to `partition` the records that only the leader has.
-    fn confirm_end(&mut self, partition: &mut RestoredOffsets, planned: i64, found: Found) -> i64 {
+    fn confirm_end(&mut self, partition: &mut RestoredOffsets, planned: i64, found: &Found) -> i64 {
         let RestoredOffsets { topic, partition, offsets, missing, .. } = partition;
-        match found {
-            Found::End(end) => {
+        match found.lost_end {
+            Some(end) => {
                 let end = end.min(planned);
                 for range in missing.iter_mut().filter(|it| it.start >= offsets.end) {
                     range.start = range.start.max(end);
@@ -165,15 +160,15 @@ impl Restore<'_> {
                 end
             }
             // A cluster's own backup has the partition's current epoch.
-            Found::Unknown(_) if self.report.cluster_id == self.own_id => planned.min(offsets.end),
-            Found::Unknown(start) if start >= planned => planned,
-            Found::Unknown(start) => {
+            None if self.report.cluster_id == self.own_id => planned.min(offsets.end),
+            None if found.start >= planned => planned,
+            None => {
                 self.report.notes.push(format!(
                     "partition {} of topic {topic} may have other records than cluster {} had, so \
                      offsets restored in it are set to its start",
                     partition.index, self.report.cluster_id
                 ));
-                start
+                found.start
             }
         }
     }

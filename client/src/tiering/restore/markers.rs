@@ -230,7 +230,10 @@ impl Restore<'_> {
         for (id, name) in self.existing.clone() {
             let ends = Vec::from_iter(partitions_of(id).map_while(|it| ends.get(&it).copied()));
             if !ends.is_empty() && !self.markers.contains_key(&id) {
-                self.mark_created((id, &name), ends).await?;
+                // `ends` is lower than a restore point if the lost cluster is not the last one that
+                // has uploaded records.
+                let points = self.points.get(&id).map(|it| it.0.iter().map(|it| it.end).collect());
+                self.mark_created((id, &name), points.unwrap_or(ends)).await?;
             }
         }
         Ok(())

@@ -4,12 +4,15 @@
 //! The store shows that only at the time of the restore. Later, the new cluster adds its own
 //! records, a failback replaces some, and objects that were missing can come back.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use metadata::remote::RemoteSegment;
+use metadata::remote::checkpoint::{CheckpointKey, newest_of_cluster};
 use protocol::{TopicId, TopicPartition};
 use serde::{Deserialize, Serialize};
 
+use super::markers::TopicMarker;
+use super::source::Source;
 use super::topics::FoundTopic;
 use super::{Restore, RestoreError, markers};
 use crate::tiering::ReadError;
@@ -24,7 +27,7 @@ pub(super) struct StoredLog {
     /// The last leader epochs in ascending order, each with the end offset of the last segment that
     /// ends in it.
     pub(super) epoch_ends: Vec<(i32, i64)>,
-    /// The leader epoch in which the checkpoint was written, if the records are a snapshot.
+    /// The leader epoch in which the last segment was uploaded, if the records are a snapshot.
     snapshot_epoch: Option<i32>,
 }
 
@@ -48,7 +51,9 @@ pub(super) struct RestorePoint {
 pub(super) struct RestorePoints(pub(super) Vec<RestorePoint>);
 
 impl StoredLog {
-    pub(super) fn new(segments: &[RemoteSegment], snapshot_epoch: Option<i32>) -> Self {
+    pub(super) fn new(segments: &[RemoteSegment], is_snapshot: bool) -> Self {
+        let snapshot_epoch =
+            segments.last().filter(|_| is_snapshot).map(|it| it.name.leader_epoch.get());
         let with_records = segments.iter().filter(|it| it.last_epoch >= 0);
         let mut ends = Vec::from_iter(with_records.map(|it| (it.last_epoch, it.name.end)).rev());
         ends.dedup_by_key(|it| it.0);
@@ -87,6 +92,26 @@ impl Restore<'_> {
         topics: &[FoundTopic],
     ) -> Result<BTreeMap<TopicId, RestorePoints>, ReadError> {
         self.read_by_topic(&markers::key(cluster_id, DIRECTORY), topics).await
+    }
+
+    /// Like [`Self::read_points`], without the topics that the cluster is not known to have had. A
+    /// restore that never created a topic may have seen it while its objects were missing.
+    pub(super) async fn used_points(
+        &self,
+        cluster_id: &str,
+        markers: &BTreeMap<TopicId, TopicMarker>,
+        (source, checkpoints): (&Source, &[CheckpointKey]),
+        topics: &[FoundTopic],
+    ) -> Result<BTreeMap<TopicId, RestorePoints>, ReadError> {
+        let backed_up =
+            source.others.get(cluster_id).into_iter().flatten().flat_map(|it| &it.topics);
+        let mut had = BTreeSet::from_iter(backed_up.map(|it| it.id));
+        had.extend(markers.keys());
+        had.extend(newest_of_cluster(cluster_id, checkpoints).keys());
+        had.extend(self.existing.keys().filter(|_| cluster_id == self.own_id));
+        let mut points = self.read_points(cluster_id, topics).await?;
+        points.retain(|topic, _| had.contains(topic));
+        Ok(points)
     }
 
     /// Writes a topic's restore points. Await it before creating the topic, so that an interruption

@@ -216,8 +216,9 @@ impl Restore<'_> {
         }
         let mut topics = self.select(topics.into_values().collect())?;
         self.drop_deleted(&mut topics, &keys).await?;
-        self.points = self.read_points(&self.own_id, &topics).await?;
-        self.apply_successors(&mut topics, &source.successors, &keys).await?;
+        self.points =
+            self.used_points(&self.own_id, &self.markers, (source, &keys), &topics).await?;
+        self.apply_successors(&mut topics, source, &keys).await?;
         if self.report.cluster_id != self.own_id {
             let mut points = self.read_points(&self.report.cluster_id, &topics).await?;
             topics.iter_mut().for_each(|it| it.origin = points.remove(&it.backup.id));
@@ -230,14 +231,17 @@ impl Restore<'_> {
     async fn apply_successors(
         &mut self,
         topics: &mut [FoundTopic],
-        successors: &[String],
+        source: &Source,
         keys: &[CheckpointKey],
     ) -> Result<(), RestoreError> {
+        let successors = &source.successors;
         for id in successors {
             let (mut markers, mut points) = match *id == self.own_id {
                 true => (self.markers.clone(), self.points.clone()),
                 false => {
-                    (self.topic_markers(id, topics).await?, self.read_points(id, topics).await?)
+                    let markers = self.topic_markers(id, topics).await?;
+                    let points = self.used_points(id, &markers, (source, keys), topics).await?;
+                    (markers, points)
                 }
             };
             for topic in &mut *topics {
@@ -453,7 +457,7 @@ impl Restore<'_> {
             let (start, segments) = (found.start, &found.segments);
             let first = segments.first().map_or(start, |it| it.name.base.max(start));
             it.offsets = first..segments.last().map_or(start, |it| it.name.end);
-            it.stored = StoredLog::new(segments, None);
+            it.stored = StoredLog::new(segments, false);
             let committed = if found.generation == known.generation { known.next } else { 0 };
             let committed = committed.max(found.committed_end);
             // If no upload is known to have been committed, the offsets before the first segment
@@ -488,7 +492,7 @@ impl Restore<'_> {
         {
             it.restored.leader_epoch = it.restored.leader_epoch.max(key.leader_epoch);
             let usable = complete_segments(&self.store, id, &log).await?;
-            it.stored = StoredLog::new(usable, Some(key.leader_epoch.get()));
+            it.stored = StoredLog::new(usable, true);
             it.offsets = log.start()..usable.last().map_or(log.start(), |it| it.name.end);
             it.lost.extend((it.offsets.end < log.next()).then_some(it.offsets.end..log.next()));
         }

@@ -43,6 +43,19 @@ impl Schedule {
         (options, offsets)
     }
 
+    /// Removes the objects below `directories` from the store. The result puts them back.
+    fn hide(&self, directories: &[&str]) -> impl FnOnce() + use<> {
+        let is_hidden = |key: &str| directories.iter().any(|it| key.starts_with(it));
+        let objects = self.objects.clone();
+        let hidden =
+            objects.with_objects(|all| Vec::from_iter(all.extract_if(.., |key, _| is_hidden(key))));
+        move || objects.with_objects(|all| all.extend(hidden))
+    }
+
+    fn has_object(&self, part: &str) -> bool {
+        self.objects.with_objects(|all| all.keys().any(|key| key.contains(part)))
+    }
+
     async fn remove_markers(&self, directory: &str) {
         let directory = format!("restored/{}/{directory}/", self.cluster_id().await.unwrap());
         self.objects.with_objects(|all| all.retain(|key, _| !key.starts_with(&directory)));
@@ -167,7 +180,7 @@ fn a_suspended_restore_stops_if_another_one_has_restored_its_topics() {
             let options = RestoreOptions { restore_in_doubt, ..it.prepare(5).await };
             it.start_empty_cluster().await;
             let mut suspended = pin!(it.restore_with(&options));
-            while it.objects.with_objects(|all| all.keys().all(|key| !key.contains(written))) {
+            while !it.has_object(written) {
                 assert!(poll_once(&mut suspended).await.is_none());
                 it.world.sleep(Duration::from_millis(100)).await;
             }
@@ -339,6 +352,67 @@ fn a_group_keeps_its_offset_in_a_snapshot_that_two_restores_have_loaded() {
 
         assert_eq!(it.repeat(&options).await.left_out, [""; 0]);
         assert_eq!(it.offsets_of("other").await, offsets);
+    });
+}
+
+#[test]
+fn a_group_that_continues_at_the_start_gets_the_log_start_offset() {
+    run(async |it| {
+        let options = RestoreOptions { allow_outdated: true, ..it.prepare(8).await };
+        it.site.admin().await.delete_records(TIERED, 0, Some(5)).await.unwrap();
+        it.take(Step::Wait).await;
+        it.start_empty_cluster().await;
+        let put_back = it.hide(&RECORDS);
+        it.repeat(&options).await;
+        it.start_empty_cluster().await;
+        drop(it.hide(&RECORDS));
+        put_back();
+
+        it.repeat(&options).await;
+        assert_eq!(it.committed().await, [5]);
+    });
+}
+
+#[test]
+fn a_restore_that_created_no_topic_does_not_limit_the_offsets_of_later_ones() {
+    run(async |it| {
+        let restore_in_doubt = ItemKind::ALL.to_vec();
+        it.create(Item::Topic).await;
+        let options = RestoreOptions { restore_in_doubt, ..it.prepare(5).await };
+        it.start_empty_cluster().await;
+        let put_back = it.hide(&["topics/"]);
+        {
+            let mut first = pin!(it.restore_with(&options));
+            while !it.has_object("/restore-points/") {
+                assert!(poll_once(&mut first).await.is_none());
+                it.world.sleep(Duration::from_millis(100)).await;
+            }
+        }
+        put_back();
+        assert!(it.restore_until(Item::Topic, &options).await);
+        it.world.sleep(QUIET).await;
+        assert!(it.committed().await.is_empty());
+
+        it.repeat(&options).await;
+        assert_eq!(it.committed().await, [5]);
+    });
+}
+
+#[test]
+fn a_group_keeps_its_offset_after_an_interrupted_restore_of_an_older_cluster() {
+    run(async |it| {
+        let original = RestoreOptions { allow_outdated: true, ..it.prepare(5).await };
+        assert!(it.take(Step::Restore).await);
+        it.write(10).await;
+        let offsets = it.consume_all("late").await;
+        let second = RestoreOptions { from_cluster: it.cluster_id().await, ..original.clone() };
+        it.start_empty_cluster().await;
+        it.repeat(&original).await;
+        it.remove_markers("topics").await;
+        it.repeat(&original).await;
+
+        it.repeat(&second).await;
+        assert_eq!(it.offsets_of("late").await, offsets);
     });
 }
 
