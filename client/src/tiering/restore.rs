@@ -252,7 +252,7 @@ pub async fn restore(
             ends.remove(&it.partition);
         }
     }
-    this.confirm_ends(&mut ends).await?;
+    this.confirm_ends(&source.backups, &mut ends).await?;
     this.mark_existing(&ends).await?;
     if !options.dry_run {
         this.abort_lost_transactions().await;

@@ -1,7 +1,6 @@
 //! Restores the offsets of consumer groups.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use metadata::remote::backup::{Backup, OffsetBackup};
@@ -83,15 +82,15 @@ impl Restore<'_> {
         // Identifies the offsets of a group in a topic.
         let item =
             |group: &str, partition: &TopicPartition| format!("{} {group}", nonce(partition));
+        // New records get the offsets from the end on, and the group must not skip them.
+        let lowered = |it: &OffsetBackup| {
+            it.offset.min(ends[&it.partition]).min(restored[&it.partition].offsets.end)
+        };
+        let start = |it: &OffsetBackup| self.log_starts.get(&it.partition).copied().unwrap_or(0);
         let commit = |it: &&OffsetBackup| {
-            let partition = restored[&it.partition];
-            let start = match self.log_starts.get(&it.partition) {
-                Some(start) => *start,
-                None if self.existing.contains_key(&it.partition.topic) => 0,
-                None => partition.offsets.start,
-            };
-            let end = ends[&it.partition].min(partition.offsets.end);
-            let offset = restored_offset(it.offset, start..end, &partition.missing);
+            // The backup can be older than a deletion of records. Below the log start, a consumer
+            // with `auto.offset.reset=latest` would skip the whole log.
+            let (partition, offset) = (restored[&it.partition], lowered(it).max(start(it)));
             let metadata = if offset == it.offset { it.metadata.clone() } else { String::new() };
             let (topic, partition) = (partition.topic.clone(), it.partition.index.get());
             (GroupOffset { topic, partition, offset }, metadata)
@@ -111,6 +110,15 @@ impl Restore<'_> {
         groups.retain(|it, _| {
             !self.options.dry_run && (failures.is_empty() || !in_doubt.contains(*it))
         });
+
+        let raised = groups.values().flat_map(BTreeMap::values).filter(|it| it.offset < start(it));
+        let raised = BTreeSet::from_iter(raised.map(|it| &restored[&it.partition].topic));
+        self.report.notes.extend(raised.into_iter().map(|topic| {
+            format!(
+                "the backup has group offsets below the log start of topic {topic}; they are \
+                 restored as the log start"
+            )
+        }));
 
         let (groups, mut unavailable) = (Vec::from_iter(groups), None);
         for chunk in groups.chunks(GROUPS_PER_MARKER) {
@@ -158,18 +166,6 @@ impl Restore<'_> {
     }
 }
 
-/// Returns the offset for a group that had committed `offset`. `restored` is from the log start to
-/// the end of the lost cluster's records, which may be lower.
-fn restored_offset(offset: i64, restored: Range<i64>, missing: &[Range<i64>]) -> i64 {
-    if offset > restored.end || missing.iter().any(|it| it.contains(&offset)) {
-        // New records get the offsets above the end, and the group must not skip them. Below the
-        // log start, a consumer with `auto.offset.reset=latest` would skip the whole log.
-        offset.min(restored.end).max(restored.start)
-    } else {
-        offset
-    }
-}
-
 fn is_rejected(outcome: &Result<(), ClientError>, expected: ErrorCode) -> bool {
     matches!(outcome, Err(ClientError::Rejected { code, .. }) if *code == expected)
 }
@@ -214,19 +210,4 @@ async fn commit_new(
         }
     }
     (Ok(()), true)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_offset_is_moved_into_the_log_only_if_the_restore_has_lost_its_record() {
-        let missing = [3..5, 20..30];
-        // Retention had deleted offset 1, so the group was out of range in the lost cluster too.
-        for (offset, expected) in [(1, 1), (3, 5), (10, 10), (20, 20), (25, 20), (40, 20)] {
-            assert_eq!(restored_offset(offset, 5..20, &missing), expected, "{offset}");
-        }
-        assert_eq!(restored_offset(10, Range { start: 5, end: 0 }, &[]), 5);
-    }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use inspect::tiering::TieringQuery;
+use metadata::remote::backup::Backup;
 use protocol::{PartitionIndex, TopicPartition};
 
 use super::groups::Ends;
@@ -66,43 +67,55 @@ impl Restore<'_> {
         id: TopicPartition,
     ) -> Result<Found, ClientError> {
         let index = id.index.get();
+        let start = self.admin.list_offset(topic, index, OffsetQuery::Earliest).await?;
+        let mut found =
+            Found { start: start.offset.unwrap_or(0), lost_end: None, loaded_end: None };
+        if !self.ask_leaders.contains(&id.topic) {
+            return Ok(found);
+        }
         let ask = async |epoch| self.epoch_end(view, (topic, index), epoch).await;
-        let (mut lost_end, mut loaded_end) = (None, None);
         if let Some(known) = self.epoch_ends.get(&id) {
             // Two logs are equal up to the lower of their end offsets of a common epoch (KIP-279).
             for &(epoch, known_end) in known.iter().rev() {
                 if let Some((_, end)) = ask(epoch).await?.filter(|it| it.0 == epoch) {
-                    lost_end = Some(end.min(known_end));
+                    found.lost_end = Some(end.min(known_end));
                     break;
                 }
             }
         } else {
-            lost_end = ask(self.lost_epochs[&id]).await?.map(|it| it.1);
+            found.lost_end = ask(self.lost_epochs[&id]).await?.map(|it| it.1);
         }
         if let Some(point) = self.unconfirmed_point(id) {
-            loaded_end = ask(point.epoch_max).await?.map(|it| it.1);
+            found.loaded_end = ask(point.epoch_max).await?.map(|it| it.1);
         }
-        let start = self.admin.list_offset(topic, index, OffsetQuery::Earliest).await?;
-        Ok(Found { start: start.offset.unwrap_or(0), lost_end, loaded_end })
+        Ok(found)
     }
 
     /// Lowers `ends` to where the leaders' logs say that the lost cluster's records end. That is
     /// below the plan if a snapshot was corrupt, or if another restored cluster has added records.
-    /// Also confirms the restore points. Removes and reports a topic if its leaders do not respond.
-    pub(super) async fn confirm_ends(&mut self, ends: &mut Ends) -> Result<(), RestoreError> {
+    /// Also confirms the restore points, and gets the log start wherever `backups` have a group's
+    /// offset. Removes and reports a topic if its leaders do not respond.
+    pub(super) async fn confirm_ends(
+        &mut self,
+        backups: &[Backup],
+        ends: &mut Ends,
+    ) -> Result<(), RestoreError> {
+        let committed = backups.iter().flat_map(|it| &it.groups).flat_map(|it| &it.offsets);
+        let committed = BTreeSet::from_iter(committed.map(|it| it.partition));
         let (world, mut partitions) =
             (self.store.world, std::mem::take(&mut self.report.partitions));
         let mut deadline = world.now() + CONFIRM_TIMEOUT;
         for all in partitions.chunk_by_mut(|a, b| a.partition.topic == b.partition.topic) {
             let (topic, id) = (all[0].topic.clone(), all[0].partition.topic);
             let mut asked = Vec::from_iter(all);
-            asked.retain(|it| {
-                let has_records =
-                    it.offsets.end > 0 || self.unconfirmed_point(it.partition).is_some();
-                ends.get(&it.partition).is_some_and(|end| *end > 0 || has_records)
+            let (existed, is_compared) =
+                (self.existing.contains_key(&id), self.ask_leaders.contains(&id));
+            asked.retain(|RestoredOffsets { partition, offsets, .. }| {
+                let Some(end) = ends.get(partition) else { return false };
+                is_compared && (*end > 0 || self.unconfirmed_point(*partition).is_some())
+                    || committed.contains(partition) && (existed || offsets.end > 0)
             });
-            let exists = !self.options.dry_run || self.existing.contains_key(&id);
-            if asked.is_empty() || !exists || !self.ask_leaders.contains(&id) {
+            if asked.is_empty() || self.options.dry_run && !existed {
                 continue;
             }
             let attempt = async || {
@@ -123,7 +136,9 @@ impl Restore<'_> {
                     let mut loaded = Vec::new();
                     for (offsets, found) in asked.into_iter().zip(found) {
                         let partition = offsets.partition;
-                        if let Some(end) = ends.get_mut(&partition).filter(|it| **it > 0) {
+                        if let Some(end) =
+                            ends.get_mut(&partition).filter(|it| is_compared && **it > 0)
+                        {
                             *end = self.confirm_end(offsets, *end, &found);
                         }
                         self.log_starts.insert(partition, found.start);

@@ -374,6 +374,23 @@ fn a_group_that_continues_at_the_start_gets_the_log_start_offset() {
 }
 
 #[test]
+fn a_group_gets_the_log_start_offset_if_records_were_deleted_after_the_backup() {
+    run(async |it| {
+        let options = it.prepare(3).await;
+        let mut backups = it.objects.with_objects(|all| all.clone());
+        backups.retain(|key, _| key.starts_with("clusters/"));
+        it.site.admin().await.delete_records(TIERED, 0, Some(5)).await.unwrap();
+        it.take(Step::Wait).await;
+        it.start_empty_cluster().await;
+        it.objects.with_objects(|all| all.extend(backups));
+
+        let notes = it.repeat(&options).await.notes;
+        assert!(notes.iter().any(|it| it.contains("below the log start")), "{notes:?}");
+        assert_eq!(it.committed().await, [5]);
+    });
+}
+
+#[test]
 fn a_restore_that_created_no_topic_does_not_limit_the_offsets_of_later_ones() {
     run(async |it| {
         let restore_in_doubt = ItemKind::ALL.to_vec();
