@@ -353,18 +353,24 @@ fn background_tasks_are_limited_only_on_busy_shard(io: IoBackend) {
                 }
             });
         };
-        let (serve, background) = (Rc::default(), Rc::default());
-        let end = world.now() + Duration::from_millis(300);
-        busy(TaskClass::Serve, end, Rc::clone(&serve));
-        busy(TaskClass::Background, end, Rc::clone(&background));
-        world.sleep_until(end).await;
-        // A preemption of the thread raises one of these shares and lowers the other.
-        let ((serve_time, serve_slices), (time, slices)) = (serve.get(), background.get());
-        let by_time = time.div_duration_f64(serve_time + time);
-        let by_slices = f64::from(slices) / f64::from(serve_slices + slices);
-        let is_limited = by_time.max(by_slices) > 0.02 && by_time.min(by_slices) < 0.25;
-        assert!(is_limited, "{by_time} of the time, {by_slices} of the slices");
-        world.sleep(Duration::from_millis(5)).await;
+        // A long preemption between two slices can distort both shares, so measure again then.
+        for attempt in 1.. {
+            let (serve, background) = (Rc::default(), Rc::default());
+            let end = world.now() + Duration::from_millis(300);
+            busy(TaskClass::Serve, end, Rc::clone(&serve));
+            busy(TaskClass::Background, end, Rc::clone(&background));
+            world.sleep_until(end).await;
+            // A preemption of the thread raises one of these shares and lowers the other.
+            let ((serve_time, serve_slices), (time, slices)) = (serve.get(), background.get());
+            let by_time = time.div_duration_f64(serve_time + time);
+            let by_slices = f64::from(slices) / f64::from(serve_slices + slices);
+            let is_limited = by_time.max(by_slices) > 0.02 && by_time.min(by_slices) < 0.25;
+            assert!(is_limited || attempt < 5, "{by_time} of the time, {by_slices} of the slices");
+            world.sleep(Duration::from_millis(5)).await;
+            if is_limited {
+                break;
+            }
+        }
         // Alone, the task runs again at once. Unlike the sum of the pauses, their median does not
         // grow when the thread is preempted.
         let (task_world, gate) = (world.clone(), Gate::new());

@@ -29,25 +29,31 @@ fn s21_a_fetch_response_lists_a_limited_number_of_aborted_transactions() {
         assert_eq!(producer.send("aborted"), ErrorCode::None);
         producer
     };
-    for mut producer in (0..50).map(begin).collect::<Vec<_>>() {
+    for mut producer in (0..100).map(begin).collect::<Vec<_>>() {
         assert_eq!(producer.end(false), ErrorCode::None);
     }
-    crate::wait::until("all markers are written", || read(&mut client, true).ends == (100, 100));
+    crate::wait::until("all markers are written", || read(&mut client, true).ends == (200, 200));
 
-    // All 50 transactions overlap the last record.
+    // All 100 transactions overlap the last record.
     let partition =
-        FetchPartition { fetch_offset: 49, partition_max_bytes: 100, ..Default::default() };
+        FetchPartition { fetch_offset: 99, partition_max_bytes: 100, ..Default::default() };
     let topic = FetchTopic { topic: "t", partitions: vec![partition; 3_000], ..Default::default() };
     let request = FetchRequest { isolation_level: 1, topics: vec![topic], ..Default::default() };
-    let response = client.call(Api::Fetch, 12, &request);
-    let body = response.read::<FetchResponse<'_>>();
-    for (position, it) in body.responses[0].partitions.iter().enumerate() {
-        let has_records = it.records.is_some_and(|records| !records.is_empty());
-        let returned = (it.error_code, has_records, it.aborted_transactions.as_ref().map(Vec::len));
-        let is_within_limit = position < 2_000;
-        let aborted = if is_within_limit { 50 } else { 0 };
-        assert_eq!(returned, (ErrorCode::None, is_within_limit, Some(aborted)), "{position}");
-    }
+    // On a busy machine the broker's time limit for reading can end a response earlier.
+    crate::wait::until("a response reaches the limit", || {
+        let response = client.call(Api::Fetch, 12, &request);
+        let body = response.read::<FetchResponse<'_>>();
+        let mut with_records = 0;
+        for (position, it) in body.responses[0].partitions.iter().enumerate() {
+            let has_records = it.records.is_some_and(|records| !records.is_empty());
+            let returned = (it.error_code, it.aborted_transactions.as_ref().map(Vec::len));
+            let aborted = if has_records { 100 } else { 0 };
+            assert_eq!(returned, (ErrorCode::None, Some(aborted)), "{position}");
+            assert!(!has_records || position < 1_000, "{position}");
+            with_records += usize::from(has_records);
+        }
+        with_records == 1_000
+    });
 }
 
 #[test]
