@@ -360,7 +360,8 @@ fn background_tasks_are_limited_only_on_busy_shard(io: IoBackend) {
             busy(TaskClass::Serve, end, Rc::clone(&serve));
             busy(TaskClass::Background, end, Rc::clone(&background));
             world.sleep_until(end).await;
-            // A preemption of the thread raises one of these shares and lowers the other.
+            // If the kernel preempts the thread, the background task's share by time and its share
+            // by slices change in opposite directions.
             let ((serve_time, serve_slices), (time, slices)) = (serve.get(), background.get());
             let by_time = time.div_duration_f64(serve_time + time);
             let by_slices = f64::from(slices) / f64::from(serve_slices + slices);

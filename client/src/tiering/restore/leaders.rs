@@ -25,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How many different errors are shown while waiting.
 const ERRORS_SHOWN: usize = 10;
 
-/// What a partition's leader knows about its log.
+/// A leader's responses to ListOffsets and OffsetForLeaderEpoch for one partition.
 struct Found {
     /// The log start offset.
     start: i64,
@@ -268,7 +268,7 @@ impl Restore<'_> {
                              own, and were not aborted; see 'corelog transaction hanging'"
                         ));
                     }
-                    // The topic has become a mirror, whose transactions only its source ends.
+                    // The topic is now a mirror, and copies its markers from the source cluster.
                     Err(ClientError::Rejected { code: ErrorCode::PolicyViolation, .. }) => {
                         break None;
                     }

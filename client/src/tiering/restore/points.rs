@@ -18,7 +18,7 @@ use super::{Restore, RestoreError, markers};
 use crate::tiering::ReadError;
 
 const DIRECTORY: &str = "restore-points";
-/// The most leader epochs that a restore point lists. A partition can have any number.
+/// A restore point lists only this many of the latest leader epochs, which bounds its size.
 const EPOCHS_MAX: usize = 16;
 
 /// What a restore has found of a partition in the store.
@@ -27,7 +27,7 @@ pub(super) struct StoredLog {
     /// The last leader epochs in ascending order, each with the end offset of the last segment that
     /// ends in it.
     pub(super) epoch_ends: Vec<(i32, i64)>,
-    /// The leader epoch in which the last segment was uploaded, if the records are a snapshot.
+    /// For a compacted topic's snapshot, the epoch of the leader that uploaded its last segment.
     snapshot_epoch: Option<i32>,
 }
 
@@ -133,7 +133,8 @@ impl Restore<'_> {
             .filter(|it| !it.is_confirmed && it.end > 0)
     }
 
-    /// Lowers a topic's restore points to the `ends` that its leaders have loaded.
+    /// Marks restore points as confirmed, and lowers each to its offset in `ends`: the end of the
+    /// records that the partition's leader has loaded from the store.
     pub(super) async fn confirm_points(
         &self,
         (topic, name): (TopicId, &str),

@@ -124,7 +124,7 @@ fn a_group_keeps_its_offset_in_a_topic_that_is_no_longer_compacted() {
 #[test]
 fn a_group_skips_no_record_of_another_cluster_that_was_restored_from_the_same_original() {
     // Without the second cluster's backup, the third one cannot choose higher leader epochs.
-    // An earlier release wrote no restore points.
+    // `has_points` is false for a restore by an earlier release, which wrote no restore points.
     for case @ (is_backup_seen, is_lost_again, has_points) in
         [(true, false, true), (true, true, true), (false, false, true), (false, false, false)]
     {
