@@ -89,6 +89,14 @@ bugs! {
     OwnershipIgnored,
     /// A leader aborts the transactions that are open in a snapshot that it loads.
     LoadedTransactionsAborted,
+    /// A snapshot that is younger than the current `delete.retention.ms` is always extended.
+    SnapshotTrustsRetention,
+    /// A restore commits a group's offset although it is below the log start.
+    RestoredOffsetNotRaised,
+    /// A restore takes the records that a restored cluster has added for the lost cluster's.
+    RestoredOffsetNotLowered,
+    /// A restore takes objects that were missing during an earlier one for the lost cluster's.
+    RestoredDivergenceIgnored,
     /// Replay creates a deleted log again from its `Adopt` entry.
     DeletedLogRevived,
     /// Each replica removes tombstones and transaction markers without regard to the others.

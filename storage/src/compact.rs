@@ -454,10 +454,17 @@ impl CompactionPass<'_> {
     /// the last record of its transaction is removed, and is itself removed in a later pass.
     fn filter_marker(&mut self, batch: &CheckedBatch<'_>, last: bool) -> Option<Option<Vec<u8>>> {
         let records = self.in_transaction.remove(&batch.header().producer_id());
-        let is_clean = batch.base_offset().get() < self.cleaned;
+        let end = batch.base_offset().get() + 1;
+        let is_clean = end <= self.cleaned;
         match records {
             Some(true) => Some(None),
-            None if is_clean && !last && self.is_expired(batch) => None,
+            None if is_clean
+                && !last
+                && self.is_expired(batch)
+                && self.log.try_remove_below(end) =>
+            {
+                None
+            }
             Some(false) | None => {
                 match batch.filter(batch.record_bytes(), self.delete_horizon(), |_| true) {
                     Ok(FilterResult::Some(marker)) => Some(marker.encode().ok()),
@@ -525,7 +532,8 @@ impl CompactionPass<'_> {
         let filtered = batch.filter(section, self.delete_horizon(), |record| {
             let Some(key) = record.key else { return false };
             let newest = self.keys.get(key).is_none_or(|newest| record.offset >= newest);
-            newest && (record.value.is_some() || !expired)
+            let is_removed = || expired && self.log.try_remove_below(record.offset + 1);
+            newest && (record.value.is_some() || !is_removed())
         });
         match filtered {
             // Never remove records that cannot be parsed.

@@ -102,6 +102,7 @@ struct Shared {
     truncations: Cell<u32>,
     directory: directory::DirectoryUse,
     is_being_copied: Cell<bool>,
+    removals: compaction::Removals,
     emptied_markers: Cell<Option<EmptiedMarkers>>,
     /// The high watermark, if the partition is replicated.
     committed: Cell<Option<i64>>,
@@ -163,6 +164,7 @@ impl Log {
             truncations: Cell::new(0),
             directory: directory::DirectoryUse::default(),
             is_being_copied: Cell::new(false),
+            removals: compaction::Removals::default(),
             emptied_markers: Cell::new(None),
             committed: Cell::new(None),
             saved_high_watermark: Cell::new(0),

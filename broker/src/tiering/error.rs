@@ -22,8 +22,6 @@ pub(super) enum TieringError {
     TooLarge(&'static str),
     #[error("the {0} largest groups do not fit into the backup, which has all else; delete groups")]
     GroupsOmitted(usize),
-    #[error("compaction overtook the snapshot; raise the topic's delete.retention.ms")]
-    Overtaken,
     #[error("cannot load the snapshot: {0}")]
     Load(String),
     #[error("cannot encrypt the credentials")]

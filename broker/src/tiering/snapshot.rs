@@ -118,8 +118,12 @@ pub(super) fn start_if_due(
         // No snapshot is attempted, so clear any error left from an earlier leader epoch here.
         return shard.tiering.note(partition.id, Activity::Snapshot, None);
     }
+    let new = || {
+        let inherited_removal = removable_below(&partition.log);
+        Rc::new(SnapshotProgress { inherited_removal, ..SnapshotProgress::default() })
+    };
     let state =
-        Rc::clone(progress(shard, partition).snapshots.borrow_mut().get_or_insert_default());
+        Rc::clone(progress(shard, partition).snapshots.borrow_mut().get_or_insert_with(new));
     let (log, now, topic) = (&partition.log, shard.world.now(), topic_state(shard, partition));
     let (latest, has_succeeded) = (state.latest.borrow().clone(), state.topic.borrow().is_some());
     let is_trimmed = latest.as_ref().is_some_and(|it| it.start() < log.log_start_offset().get());
@@ -182,9 +186,18 @@ fn is_prefix(snapshot: &RemoteLog, log: &Log) -> bool {
     })
 }
 
-/// Tombstones and transaction markers from this offset on have not been removed.
+/// No replica has removed a tombstone or a transaction marker from this offset on.
 fn removable_below(log: &Log) -> i64 {
     log.cleaned_offset().max(log.compaction_bounds().removal).get()
+}
+
+/// Whether the log may lack a tombstone or a transaction marker that an increment of `snapshot`
+/// would need. The snapshot's age cannot show that: `delete.retention.ms` may have been lower
+/// before, and a mirror copies the delete horizons of its source.
+fn is_overtaken(snapshot: &RemoteLog, partition: &Partition, state: &SnapshotProgress) -> bool {
+    let removed = state.inherited_removal.max(partition.log.removed_below().get());
+    // A truncation lowers the other two offsets.
+    snapshot.next() < removed.min(removable_below(&partition.log)).min(committed(partition))
 }
 
 /// Reads the snapshot of a former leader, and its digest if it is complete. Otherwise returns the
@@ -260,50 +273,43 @@ async fn write(
         // Also identifies the cluster that must delete the objects if the topic is deleted.
         publish(shard, partition, state, Rc::clone(&latest)).await?;
     }
-    // A tombstone that was not committed when the last increment began is kept at least this long.
-    let retention_ms = i64::try_from(partition.config().delete_retention_ms).unwrap_or(i64::MAX);
-    let is_recent = |since_ms: i64| shard.world.wall_ms().saturating_sub(since_ms) < retention_ms;
-    let can_extend = |it: &RemoteLog| {
-        it.tail()
-            .last()
-            .is_none_or(|last| removable_below(log) <= last.name.end || is_recent(last.uploaded_ms))
-    };
-    let mut next = if is_replaced || !is_complete && !can_extend(&latest) {
-        RemoteLog::default()
-    } else {
-        (*latest).clone()
-    };
+    let paused = log.pause_removals();
+    let mut lacks_tombstones = is_overtaken(&latest, partition, state);
+    if mutation::on(Bug::SnapshotTrustsRetention)
+        && let Some(last) = latest.tail().last()
+    {
+        let age_ms = shard.world.wall_ms().abs_diff(last.uploaded_ms);
+        lacks_tombstones &= age_ms >= partition.config().delete_retention_ms;
+    }
+    let mut next =
+        if is_replaced || lacks_tombstones { RemoteLog::default() } else { (*latest).clone() };
     next.advance(0, start.max(next.start()));
     loop {
-        let (before, began_ms, removable) =
-            (next.clone(), shard.world.wall_ms(), removable_below(log));
         let offsets = next.next().max(start)..committed(partition);
         if offsets.is_empty() {
             break;
         }
-        upload(shard, partition, limits, (offsets, began_ms), &mut next).await?;
-        let is_undisturbed = removable_below(log) == removable || is_recent(began_ms);
-        if !is_undisturbed || !can_extend(&before) {
-            return Err(TieringError::Overtaken);
-        }
+        upload(shard, partition, limits, offsets, &mut next).await?;
         if log.cleaned_offset().max(log.compaction_bounds().superseding).get() <= next.next() {
             break;
         }
     }
+    drop(paused);
     let known = state.latest.borrow().clone().unwrap_or_default();
     let drops_segments = known.tail().iter().any(|it| !next.lists(&it.name));
     state.is_swept.set(state.is_swept.get() && !drops_segments);
     publish(shard, partition, state, Rc::new(next)).await
 }
 
-/// Uploads `offsets` and adds the segments to `snapshot`. `began_ms` is when their end was chosen.
+/// Uploads `offsets` and adds the segments to `snapshot`.
 async fn upload(
     shard: &Rc<Shard>,
     partition: &Partition,
     limits: &Limits,
-    (mut offsets, began_ms): (Range<i64>, i64),
+    mut offsets: Range<i64>,
     snapshot: &mut RemoteLog,
 ) -> Result<(), TieringError> {
+    let began_ms = shard.world.wall_ms();
     while !offsets.is_empty() {
         let (mut end, mut bytes) = (offsets.end, 0);
         for local in partition.log.segments().iter().filter(|it| it.end > offsets.start) {

@@ -61,7 +61,49 @@ pub(crate) struct EmptiedMarkers {
     pub(crate) truncations: u32,
 }
 
+/// The tombstones and transaction markers that compaction removes from a log. Not persisted.
+#[derive(Default)]
+pub(super) struct Removals {
+    /// See [`Log::removed_below`].
+    below: Cell<Offset>,
+    /// The number of [`RemovalGuard`]s.
+    guards: Cell<usize>,
+}
+
+/// Keeps compaction from removing tombstones and transaction markers until it is dropped.
+struct RemovalGuard<'a>(&'a Removals);
+
+impl Drop for RemovalGuard<'_> {
+    fn drop(&mut self) {
+        self.0.guards.update(|it| it - 1);
+    }
+}
+
 impl Log {
+    /// The offset after the last tombstone or transaction marker that compaction has chosen to
+    /// remove since the log was opened. Does not cover those that another replica had removed
+    /// before this one copied its log.
+    pub fn removed_below(&self) -> Offset {
+        self.0.removals.below.get()
+    }
+
+    /// Keeps compaction from choosing further tombstones and transaction markers for removal until
+    /// the result is dropped. A reader of the log then gets those that apply to what it has read.
+    #[must_use]
+    pub fn pause_removals(&self) -> impl Drop {
+        self.0.removals.guards.update(|it| it + 1);
+        RemovalGuard(&self.0.removals)
+    }
+
+    /// Notes the removal of tombstones or markers below `end`. Returns false if they must be kept.
+    pub(crate) fn try_remove_below(&self, end: i64) -> bool {
+        let Removals { below, guards } = &self.0.removals;
+        if guards.get() == 0 {
+            below.update(|it| it.max(offset(end)));
+        }
+        guards.get() == 0
+    }
+
     /// The oldest set of emptied markers that other replicas may still need. Not persisted.
     pub(crate) fn emptied_markers(&self) -> &Cell<Option<EmptiedMarkers>> {
         &self.0.emptied_markers

@@ -116,6 +116,9 @@ pub(crate) struct SnapshotProgress {
     pub(crate) latest: RefCell<Option<Rc<RemoteLog>>>,
     /// Whether this leader has published `latest`. A former leader may still replace its snapshot.
     pub(crate) is_own: Cell<bool>,
+    /// Before this leader's first attempt, tombstones and transaction markers may have been removed
+    /// below this offset.
+    pub(crate) inherited_removal: i64,
     /// The topic's settings when the latest attempt began; `None` if that attempt failed.
     pub(crate) topic: RefCell<Option<TopicState>>,
     /// Since when the partition has changed without a pause, and when the latest attempt began.

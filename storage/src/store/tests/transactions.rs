@@ -301,6 +301,36 @@ fn marker_is_retained_for_the_delete_retention_after_its_last_record() {
 }
 
 #[test]
+fn removal_of_tombstones_and_markers_can_be_paused_and_is_recorded() {
+    let ran = Sim::new(1).run(async |world| {
+        let (store, _) = open(&world).await;
+        let log = log_with_a_transaction(&store).await;
+        let marker_end = log.log_end_offset();
+        put_and_compact(&store, &log, ("a", Some("2")), 0).await;
+        let tombstone = log.log_end_offset();
+
+        let paused = log.pause_removals();
+        put_and_compact(&store, &log, ("gone", None), 10_000).await;
+        put_and_compact(&store, &log, ("b", Some("1")), 10_001).await;
+        assert!(has(&log, "1 ends").await);
+        assert_eq!(log.removed_below(), Offset::ZERO);
+        drop(paused);
+        put_and_compact(&store, &log, ("b", Some("2")), 10_002).await;
+        assert!(!has(&log, "1 ends").await);
+        assert_eq!(log.removed_below(), marker_end, "the tombstone has not expired");
+
+        let paused = log.pause_removals();
+        put_and_compact(&store, &log, ("b", Some("3")), 20_000).await;
+        assert!(has(&log, "-1: gone").await);
+        drop(paused);
+        put_and_compact(&store, &log, ("b", Some("4")), 20_001).await;
+        assert!(!has(&log, "-1: gone").await);
+        assert_eq!(log.removed_below().get(), tombstone.get() + 1);
+    });
+    ran.unwrap();
+}
+
+#[test]
 fn replicated_log_removes_tombstones_and_markers_only_within_its_bounds() {
     let allow = |log: &Log, removal| {
         log.set_compaction_bounds(CompactionBounds { removal, ..log.compaction_bounds() }).unwrap();
