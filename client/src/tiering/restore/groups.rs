@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use metadata::remote::backup::{Backup, OffsetBackup};
 use protocol::TopicPartition;
+use protocol::mutation::{self, Bug};
 
 use super::{ItemKind, Restore, RestoreError, markers};
 use crate::tiering::ReadError;
@@ -43,6 +44,25 @@ impl Restore<'_> {
             }
         }
         Ok(all)
+    }
+
+    /// The partitions in which `backups` have a group's offset that no earlier restore has
+    /// committed.
+    pub(super) async fn partitions_with_offsets(
+        &self,
+        backups: &[Backup],
+    ) -> Result<BTreeSet<TopicPartition>, ReadError> {
+        let done = self.restored_groups(&self.own_id, &self.report.cluster_id).await?;
+        let mut partitions = BTreeSet::new();
+        for group in backups.iter().flat_map(|it| &it.groups) {
+            let is_done = |it: &TopicPartition| {
+                let (nonces, marker) = (done.get(&group.id), self.markers.get(&it.topic));
+                nonces.zip(marker).is_some_and(|(nonces, marker)| nonces.contains(&marker.nonce))
+            };
+            partitions
+                .extend(group.offsets.iter().map(|it| it.partition).filter(|it| !is_done(it)));
+        }
+        Ok(partitions)
     }
 
     /// Commits the offsets that the groups do not have yet, except those that an earlier restore
@@ -84,17 +104,38 @@ impl Restore<'_> {
             |group: &str, partition: &TopicPartition| format!("{} {group}", nonce(partition));
         // New records get the offsets from the end on, and the group must not skip them.
         let lowered = |it: &OffsetBackup| {
-            it.offset.min(ends[&it.partition]).min(restored[&it.partition].offsets.end)
+            let offset = it.offset.min(restored[&it.partition].offsets.end);
+            match mutation::on(Bug::RestoredOffsetNotLowered) {
+                true => offset,
+                false => offset.min(ends[&it.partition]),
+            }
         };
-        let start = |it: &OffsetBackup| self.log_starts.get(&it.partition).copied().unwrap_or(0);
+        let start = |it: &OffsetBackup| match self.log_starts.get(&it.partition) {
+            _ if mutation::on(Bug::RestoredOffsetNotRaised) => 0,
+            Some(start) => *start,
+            // In a dry run, a new topic has no leader to ask.
+            None => restored[&it.partition].offsets.start,
+        };
         let commit = |it: &&OffsetBackup| {
             // The backup can be older than a deletion of records. Below the log start, a consumer
             // with `auto.offset.reset=latest` would skip the whole log.
-            let (partition, offset) = (restored[&it.partition], lowered(it).max(start(it)));
+            // A negative offset means that the group has none.
+            let offset = if it.offset < 0 { it.offset } else { lowered(it).max(start(it)) };
+            let partition = restored[&it.partition];
             let metadata = if offset == it.offset { it.metadata.clone() } else { String::new() };
             let (topic, partition) = (partition.topic.clone(), it.partition.index.get());
             (GroupOffset { topic, partition, offset }, metadata)
         };
+        let offsets = groups.values().flat_map(BTreeMap::values);
+        let raised = offsets.filter(|it| (0..start(it)).contains(&it.offset));
+        let raised = BTreeSet::from_iter(raised.map(|it| &restored[&it.partition].topic));
+        self.report.notes.extend(raised.into_iter().map(|topic| {
+            format!(
+                "the backup has group offsets below the log start of topic {topic}; a restored \
+                 offset is raised to the log start"
+            )
+        }));
+
         let attempted = self.attempted(ItemKind::Offsets).await?;
         let find_absent = async |(group, offsets): (&&str, &BTreeMap<_, _>)| {
             let offsets = offsets.iter().filter(|it| attempted.contains(&item(group, it.0)));
@@ -110,15 +151,6 @@ impl Restore<'_> {
         groups.retain(|it, _| {
             !self.options.dry_run && (failures.is_empty() || !in_doubt.contains(*it))
         });
-
-        let raised = groups.values().flat_map(BTreeMap::values).filter(|it| it.offset < start(it));
-        let raised = BTreeSet::from_iter(raised.map(|it| &restored[&it.partition].topic));
-        self.report.notes.extend(raised.into_iter().map(|topic| {
-            format!(
-                "the backup has group offsets below the log start of topic {topic}; they are \
-                 restored as the log start"
-            )
-        }));
 
         let (groups, mut unavailable) = (Vec::from_iter(groups), None);
         for chunk in groups.chunks(GROUPS_PER_MARKER) {

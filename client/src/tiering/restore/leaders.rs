@@ -94,14 +94,13 @@ impl Restore<'_> {
     /// Lowers `ends` to where the leaders' logs say that the lost cluster's records end. That is
     /// below the plan if a snapshot was corrupt, or if another restored cluster has added records.
     /// Also confirms the restore points, and gets the log start wherever `backups` have a group's
-    /// offset. Removes and reports a topic if its leaders do not respond.
+    /// offset to restore. Removes and reports a topic if its leaders do not respond.
     pub(super) async fn confirm_ends(
         &mut self,
         backups: &[Backup],
         ends: &mut Ends,
     ) -> Result<(), RestoreError> {
-        let committed = backups.iter().flat_map(|it| &it.groups).flat_map(|it| &it.offsets);
-        let committed = BTreeSet::from_iter(committed.map(|it| it.partition));
+        let committed = self.partitions_with_offsets(backups).await?;
         let (world, mut partitions) =
             (self.store.world, std::mem::take(&mut self.report.partitions));
         let mut deadline = world.now() + CONFIRM_TIMEOUT;
@@ -228,6 +227,9 @@ impl Restore<'_> {
                 return Ok(BTreeSet::new());
             }
             (self.on_event)(RestoreEvent::Recovering(pending.len()));
+            if error.is_none() {
+                error = self.find_leaderless(&pending).await;
+            }
             if pending.len() < fewest || error.is_none() {
                 (fewest, progressed_at) = (pending.len(), world.now());
             }
@@ -246,6 +248,16 @@ impl Restore<'_> {
             }
             world.sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Describes one of `partitions` that has no leader. No broker reports an error for it.
+    async fn find_leaderless(&self, partitions: &BTreeSet<(String, i32)>) -> Option<String> {
+        self.admin.describe_all_topics().await.ok()?.iter().find_map(|topic| {
+            let leaderless = topic.partitions.iter().filter(|it| it.leader.is_none());
+            let mut keys = leaderless.map(|it| (topic.name().to_owned(), it.index));
+            let (name, index) = keys.find(|it| partitions.contains(it))?;
+            Some(format!("partition {index} of topic {name} has no leader"))
+        })
     }
 
     /// Aborts the transactions that were open at the end of a snapshot, and would otherwise block

@@ -11,6 +11,7 @@ use metadata::remote::backup::{PartitionBackup, TopicBackup, missing_offsets};
 use metadata::remote::checkpoint::{Checkpoint, CheckpointKey, newest_of_cluster};
 use metadata::remote::objects::{Namespace, ObjectKey};
 use metadata::remote::{RemoteLog, RestoredPartition, RestoredTopic};
+use protocol::mutation::{self, Bug};
 use protocol::{LeaderEpoch, TopicId, TopicPartition};
 
 use super::markers::TopicMarker;
@@ -357,7 +358,8 @@ impl Restore<'_> {
                 // objects. In any other, a segment beyond the backup's end is its own uncommitted
                 // upload.
                 it.diverges_at = (it.diverges_at.filter(|_| was_restored))
-                    .or_else(|| stored.diverges_from(origin?));
+                    .or_else(|| stored.diverges_from(origin?))
+                    .filter(|_| !mutation::on(Bug::RestoredDivergenceIgnored));
             }
             self.compacted.extend(is_compacted(&configs).then_some(id));
             let other_epoch =

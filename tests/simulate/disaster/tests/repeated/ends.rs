@@ -44,12 +44,8 @@ impl Schedule {
     }
 
     /// Removes the objects below `directories` from the store. The result puts them back.
-    fn hide(&self, directories: &[&str]) -> impl FnOnce() + use<> {
-        let is_hidden = |key: &str| directories.iter().any(|it| key.starts_with(it));
-        let objects = self.objects.clone();
-        let hidden =
-            objects.with_objects(|all| Vec::from_iter(all.extract_if(.., |key, _| is_hidden(key))));
-        move || objects.with_objects(|all| all.extend(hidden))
+    fn hide(&self, directories: &[&str]) -> Box<dyn FnOnce()> {
+        self.hide_if(|key| directories.iter().any(|it| key.starts_with(it)))
     }
 
     fn has_object(&self, part: &str) -> bool {
@@ -384,8 +380,39 @@ fn a_group_gets_the_log_start_offset_if_records_were_deleted_after_the_backup() 
         it.start_empty_cluster().await;
         it.objects.with_objects(|all| all.extend(backups));
 
-        let notes = it.repeat(&options).await.notes;
-        assert!(notes.iter().any(|it| it.contains("below the log start")), "{notes:?}");
+        for dry_run in [true, false] {
+            let notes = it.repeat(&RestoreOptions { dry_run, ..options.clone() }).await.notes;
+            assert!(notes.iter().any(|it| it.contains("below the log start")), "{notes:?}");
+        }
+        assert_eq!(it.committed().await, [5]);
+    });
+}
+
+#[test]
+fn a_restore_reports_a_partition_that_has_lost_its_leader_before_its_recovery() {
+    run(async |it| {
+        let options = RestoreOptions { replication_factor: Some(1), ..it.prepare(5).await };
+        it.start_empty_cluster().await;
+        // The leader cannot finish the recovery without an intact snapshot.
+        let intact = it.objects.with_objects(|all| all.clone());
+        let is_data = |key: &str| key.starts_with("snapshots/") && key.ends_with(".data");
+        it.objects.with_objects(|all| {
+            for (_, bytes) in all.iter_mut().filter(|it| is_data(it.0)) {
+                *bytes = vec![0; bytes.len()].into();
+            }
+        });
+        assert!(it.world.timeout(QUIET * 2, it.restore_with(&options)).await.is_err());
+        let view = it.site.admin().await.describe_topic(COMPACTED).await.unwrap();
+        it.site.fail(view.partitions[0].leader.unwrap() as u8, false);
+        it.objects.with_objects(|all| all.extend(intact.into_iter().filter(|it| is_data(&it.0))));
+        it.world.sleep(QUIET).await;
+
+        let report = it.world.timeout(Duration::from_secs(600), it.repeat(&options)).await;
+        let left_out = report.expect("the restore ends").left_out;
+        assert!(left_out[0].ends_with("topic compacted has no leader"), "{left_out:?}");
+        it.site.heal();
+        it.world.sleep(QUIET).await;
+        assert_eq!(it.repeat(&options).await.left_out, [""; 0]);
         assert_eq!(it.committed().await, [5]);
     });
 }
