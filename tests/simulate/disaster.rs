@@ -20,6 +20,7 @@ use crate::mix::pick;
 
 mod interruptions;
 mod model;
+pub(crate) mod offsets;
 mod repeats;
 mod site;
 #[cfg(test)]
@@ -205,6 +206,14 @@ impl Schedule {
         if let Some(transactions) = &self.transactions {
             transactions.check(&self.site, is_restored).await;
         }
+    }
+
+    /// Removes the objects whose keys match from the store. The result puts them back.
+    fn hide_if(&self, is_hidden: impl Fn(&str) -> bool) -> Box<dyn FnOnce()> {
+        let objects = self.objects.clone();
+        let hidden =
+            objects.with_objects(|all| Vec::from_iter(all.extract_if(.., |key, _| is_hidden(key))));
+        Box::new(move || objects.with_objects(|all| all.extend(hidden)))
     }
 
     fn draw_store_faults(&mut self) {

@@ -102,7 +102,8 @@ struct Options {
     /// "mirror-settings", those that change the settings of a mirror and its source, with
     /// "mirror-failback", those that adopt a topic after deletions on both sides, with
     /// "gradual-recovery", those in which brokers and disks return one by one after a quorum
-    /// recovery, and with "iceberg", those with Iceberg tables.
+    /// recovery, with "restored-offsets", those that restore the offsets of groups, and with
+    /// "iceberg", those with Iceberg tables.
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     only: String,
     /// Instead of schedules, send this fixed request script to one broker, for instruction counting
@@ -160,6 +161,7 @@ fn main() -> ExitCode {
     }
     let names = FAULTS.iter().map(|it| it.2).chain(ACTIONS.iter().map(|it| it.2)).chain([
         disaster::NAME,
+        disaster::offsets::NAME,
         linking::NAME,
         linking::standby::STANDBY,
         linking::outages::OUTAGES,
@@ -305,7 +307,8 @@ fn report(totals: &Totals, took: Duration, only: &str) -> ExitCode {
         return ExitCode::FAILURE;
     }
     // A single short schedule may commit no transaction, but a long run must.
-    if totals.schedules >= FAULTS_FROM && totals.transactions == 0 && only != disaster::NAME {
+    let is_exempt = [disaster::NAME, disaster::offsets::NAME].contains(&only);
+    if totals.schedules >= FAULTS_FROM && totals.transactions == 0 && !is_exempt {
         print_line("no transaction was committed");
         return ExitCode::FAILURE;
     }

@@ -61,6 +61,9 @@ pub(crate) fn run(seed: u64, only: &str) -> Totals {
     if only == disaster::NAME {
         return Totals { schedules: 1, ..play(seed, disaster::simulate) };
     }
+    if only == disaster::offsets::NAME {
+        return Totals { schedules: 1, ..play(seed, disaster::offsets::simulate) };
+    }
     let mut totals = play(seed, |sim, world| simulate_cluster(sim, world, only.to_owned()));
     if only.is_empty() && seed % 8 == 1 {
         totals.add(play(seed, linking::simulate));
@@ -82,6 +85,9 @@ pub(crate) fn run(seed: u64, only: &str) -> Totals {
     }
     if only.is_empty() && seed % 16 == 7 {
         totals.add(play(seed, tables::simulate));
+    }
+    if only.is_empty() && seed % 8 == 6 {
+        totals.add(play(seed, disaster::offsets::simulate));
     }
     if only.is_empty() && seed.is_multiple_of(4) {
         totals.add(play(seed, disaster::simulate));

@@ -31,7 +31,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) type Failure = Box<dyn std::error::Error>;
 /// By offset: a record's key, and the number that identifies its value unless it is a tombstone.
-type Records = BTreeMap<i64, (u8, Option<u64>)>;
+pub(super) type Records = BTreeMap<i64, (u8, Option<u64>)>;
 
 #[derive(Default)]
 pub(super) struct Model {
@@ -55,11 +55,18 @@ struct TieredModel {
 }
 
 /// A whole partition, as its leader serves it.
-struct Read {
-    offsets: Range<i64>,
-    records: Records,
+pub(super) struct Read {
+    pub(super) offsets: Range<i64>,
+    pub(super) records: Records,
     /// The leader epoch and the base offset of each batch.
     batches: Vec<(i32, i64)>,
+}
+
+/// The value of the record that `number` identifies.
+pub(super) fn value(number: u64) -> Vec<u8> {
+    let mut value = number.to_be_bytes().to_vec();
+    value.resize(VALUE_BYTES, b'.');
+    value
 }
 
 fn records_in(batches: &[u8], from: i64) -> Result<(Records, Option<i64>), Failure> {
@@ -71,7 +78,11 @@ fn records_in(batches: &[u8], from: i64) -> Result<(Records, Option<i64>), Failu
     Ok((records.collect(), next))
 }
 
-async fn read(admin: &Admin, topic: &TopicView, partition: i32) -> Result<Read, Failure> {
+pub(super) async fn read(
+    admin: &Admin,
+    topic: &TopicView,
+    partition: i32,
+) -> Result<Read, Failure> {
     let offset = async |query| {
         admin.list_offset(topic.name(), partition, query).await.map(|it| it.offset.unwrap_or(-1))
     };
@@ -96,7 +107,9 @@ async fn read(admin: &Admin, topic: &TopicView, partition: i32) -> Result<Read, 
 }
 
 /// The latest value of each key that has one.
-fn state<'a>(records: impl Iterator<Item = (&'a i64, &'a (u8, Option<u64>))>) -> BTreeMap<u8, u64> {
+pub(super) fn state<'a>(
+    records: impl Iterator<Item = (&'a i64, &'a (u8, Option<u64>))>,
+) -> BTreeMap<u8, u64> {
     let latest: BTreeMap<u8, Option<u64>> = records.map(|(_, record)| *record).collect();
     latest.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
 }
@@ -133,8 +146,7 @@ impl Model {
         let (mut acknowledged, pause) = (0, seeded.below(200));
         for number in 0..count {
             let (id, key) = (seeded.bits(), [seeded.below(KEYS) as u8]);
-            let mut value = id.to_be_bytes().to_vec();
-            value.resize(VALUE_BYTES, b'.');
+            let value = value(id);
             let send = async |record: Record<'_>| {
                 let receipt = async { producer.send(record).await.ok()?.await.ok()?.offset };
                 site.world.timeout(TIMEOUT, receipt).await.ok().flatten()

@@ -12,7 +12,7 @@ use metadata::backup::Backup;
 use runtime::sim::{NodeId, Sim, SimObjects};
 use runtime::{ObjectStore, TaskClass, World};
 
-use crate::health::eventually;
+use crate::health::{eventually, is_whole};
 use crate::load::connect_to;
 use crate::machines::{
     ADMIN, KAFKA, NATIVE, QUORUM, broker_config, coordinator_config, open_authorization,
@@ -170,6 +170,17 @@ impl Site {
             match admin.describe_cluster().await {
                 Ok(view) if view.brokers.len() == BROKERS.len() => Ok(()),
                 view => Err(view),
+            }
+        })
+        .await;
+    }
+
+    pub(crate) async fn until_replicas_are_in_sync(&self) {
+        let admin = self.admin().await;
+        eventually(&self.world, "all replicas are in sync", async || {
+            match admin.describe_all_topics().await {
+                Ok(all) if all.iter().flat_map(|it| &it.partitions).all(is_whole) => Ok(()),
+                all => Err(all),
             }
         })
         .await;
