@@ -51,8 +51,11 @@ pub const ICEBERG: i16 = 9;
 /// From this level on, the metadata holds delegation tokens.
 pub const DELEGATION_TOKENS: i16 = 10;
 
+/// From this level on, the checkpoint of a compacted partition's snapshot has its removal offset.
+pub const SNAPSHOT_REMOVAL_OFFSET: i16 = 11;
+
 /// The highest level that this release supports.
-pub const NEWEST: i16 = DELEGATION_TOKENS;
+pub const NEWEST: i16 = SNAPSHOT_REMOVAL_OFFSET;
 
 /// A description of each level, for operators.
 pub const LEVELS: &[(i16, &str)] = &[
@@ -87,6 +90,11 @@ pub const LEVELS: &[(i16, &str)] = &[
     (LINKS, "links mirror the topics of other clusters"),
     (ICEBERG, "topics can be written to Iceberg tables"),
     (DELEGATION_TOKENS, "clients can create delegation tokens"),
+    (
+        SNAPSHOT_REMOVAL_OFFSET,
+        "snapshots of compacted topics record which tombstones they may lack; each is copied \
+         again in full",
+    ),
 ];
 
 const _: () = assert!(LEVELS.len() == NEWEST as usize);

@@ -91,6 +91,10 @@ bugs! {
     LoadedTransactionsAborted,
     /// A snapshot that is younger than the current `delete.retention.ms` is always extended.
     SnapshotTrustsRetention,
+    /// A snapshot can end between a record that has superseded another and its commit marker.
+    SnapshotLacksMarker,
+    /// A leader that loads a snapshot ignores its removal offset.
+    SnapshotRemovalIgnored,
     /// A restore commits a group's offset although it is below the log start.
     RestoredOffsetNotRaised,
     /// A restore takes the records that a restored cluster has added for the lost cluster's.

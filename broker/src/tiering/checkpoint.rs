@@ -83,6 +83,7 @@ pub(super) fn current(
         partition,
         topic: describe(shard, &image, topic),
         log: log.clone(),
+        removal: None,
     })
 }
 

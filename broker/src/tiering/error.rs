@@ -22,6 +22,8 @@ pub(super) enum TieringError {
     TooLarge(&'static str),
     #[error("the {0} largest groups do not fit into the backup, which has all else; delete groups")]
     GroupsOmitted(usize),
+    #[error("the partition is written faster than its snapshot can be uploaded")]
+    TooSlow,
     #[error("cannot load the snapshot: {0}")]
     Load(String),
     #[error("cannot encrypt the credentials")]

@@ -13,6 +13,7 @@ use metadata::remote::manifest::{Hole, MANIFEST_SEGMENTS_MAX, TAIL_SEGMENTS};
 use metadata::remote::objects::{Namespace, ObjectKey};
 use metadata::remote::{RemoteLog, RemoteLogChange, RemoteSegment, TieringCommand};
 use protocol::batch::RawBatch;
+use protocol::mutation::{self, Bug};
 use protocol::{ErrorCode, LeaderEpoch, Offset, TopicPartition};
 use runtime::TaskClass;
 use runtime::sync::Semaphore;
@@ -267,7 +268,10 @@ async fn load_snapshot(
     if leader_epoch(shard, id) != Some(epoch) || !shard.tiering.restarting.borrow_mut().insert(id) {
         return Err(TieringError::NotLeader);
     }
-    let loaded = loading.load(start.max(log.log_start_offset().get()), segments).await;
+    // Without the snapshot's own offset, assume that a follower's older log is like this one.
+    let removal = checkpoint.removal.filter(|_| !mutation::on(Bug::SnapshotRemovalIgnored));
+    let removal = removal.unwrap_or(if local_end > 0 { end } else { 0 });
+    let loaded = loading.load(start.max(log.log_start_offset().get()), removal, segments).await;
     if loaded.is_err() {
         // The next attempt, or the next leader, starts again.
         let _failed = log.start_at(Offset::ZERO).await;
@@ -317,24 +321,32 @@ fn abort_transactions(log: &Log) {
 impl Loading<'_> {
     /// Open transactions stay open, because their transaction coordinator may still commit them.
     /// `corelog tier restore` aborts those of a lost cluster.
-    async fn load(&self, start: i64, segments: &[RemoteSegment]) -> Result<(), TieringError> {
+    async fn load(
+        &self,
+        start: i64,
+        removal: i64,
+        segments: &[RemoteSegment],
+    ) -> Result<(), TieringError> {
         let (shard, log, id) = (self.shard, self.log, self.log.partition());
         let start = Offset::new(start).unwrap_or_default();
-        let had_records = log.log_end_offset() > Offset::ZERO;
         // The first batch may begin before the start.
         log.start_at(if segments.is_empty() { start } else { Offset::ZERO })
             .await
             .map_err(failed)?;
+        // The log is a copy of another replica's, and needs its bounds even if this is interrupted.
+        let set_bounds = |end: i64| {
+            let [removal, superseding] =
+                [removal.min(end), end].map(|it| Offset::new(it).unwrap_or_default());
+            log.set_compaction_bounds(CompactionBounds { removal, superseding }).map_err(failed)
+        };
+        set_bounds(segments.last().map_or(start.get(), |it| it.name.end))?;
         self.copy(segments).await?;
         #[cfg(feature = "mutation")]
-        if protocol::mutation::on(protocol::mutation::Bug::LoadedTransactionsAborted) {
+        if mutation::on(Bug::LoadedTransactionsAborted) {
             abort_transactions(log);
         }
-        // A follower with an older log may have records whose tombstones the snapshot lacks.
         let end = log.log_end_offset();
-        let removal = if had_records { end } else { Offset::ZERO };
-        log.set_compaction_bounds(CompactionBounds { removal, superseding: end })
-            .map_err(failed)?;
+        set_bounds(end.get())?;
         trim(shard, log, start.get()).await?;
         tracing::info!(partition = %id, %end, "loaded a snapshot from the object store");
         Ok(())

@@ -2,19 +2,20 @@
 //!
 //! A snapshot is a list of segments: a full copy of the committed log, followed by increments.
 //! Compaction goes on while it is written, which is safe under two conditions. The snapshot must
-//! reach every record for which compaction has removed an older one. And no tombstone or
-//! transaction marker may be removed between the upload of the records that it applies to and its
-//! own.
+//! reach every record for which compaction has removed an older one, and that record's commit
+//! marker. And no tombstone or transaction marker may be removed between the upload of the records
+//! that it applies to and its own.
 
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
 use client::tiering::{ObjectReader, ReadError, complete_segments};
+use metadata::remote::checkpoint::Checkpoint;
 use metadata::remote::objects::{Namespace, ObjectKey};
 use metadata::remote::{RemoteLog, SegmentName};
 use protocol::mutation::{self, Bug};
-use protocol::{LeaderEpoch, TopicPartition};
+use protocol::{LeaderEpoch, Offset, TopicPartition, formats};
 use runtime::{Nanos, TaskClass};
 use storage::Log;
 
@@ -34,6 +35,10 @@ const NAMESPACE: Namespace = Namespace::Snapshots;
 const SEGMENT_BYTES: u64 = 256 << 20;
 /// A snapshot with this many increments is replaced by a full copy.
 const INCREMENTS_MAX: u64 = 1_000;
+/// If compaction passes the end of an upload, another round must follow. After this many, a
+/// snapshot fails unless each round is shorter than the last, so that it does not pause the
+/// removal of tombstones for ever.
+const ROUNDS_MIN: u32 = 3;
 /// A snapshot that holds records which compaction has removed is replaced after one day for each of
 /// these amounts in the log, and after a week at most.
 const BYTES_PER_DAY: u64 = 4 << 30;
@@ -191,6 +196,11 @@ fn removable_below(log: &Log) -> i64 {
     log.cleaned_offset().max(log.compaction_bounds().removal).get()
 }
 
+/// The records from this offset on have not caused the removal of an older one.
+fn superseding_offset(log: &Log) -> Offset {
+    log.cleaned_offset().max(log.compaction_bounds().superseding)
+}
+
 /// Whether the log may lack a tombstone or a transaction marker that an increment of `snapshot`
 /// would need. The snapshot's age cannot show that: `delete.retention.ms` may have been lower
 /// before, and a mirror copies the delete horizons of its source.
@@ -200,20 +210,20 @@ fn is_overtaken(snapshot: &RemoteLog, partition: &Partition, state: &SnapshotPro
     snapshot.next() < removed.min(removable_below(&partition.log)).min(committed(partition))
 }
 
-/// Reads the snapshot of a former leader, and its digest if it is complete. Otherwise returns the
-/// part that a restore could use.
+/// Reads the snapshot of a former leader, its digest if it is complete, and its removal offset. Of
+/// an incomplete one, returns the part that a restore could use.
 async fn read_latest(
     shard: &Shard,
     partition: &Partition,
-) -> Result<(Rc<RemoteLog>, Option<u32>), TieringError> {
+) -> Result<(Rc<RemoteLog>, Option<u32>, Option<i64>), TieringError> {
     let (key, stored) = match shard.tiering.current_checkpoint(NAMESPACE, partition.id).await {
-        Ok(Some((key, checkpoint))) => (key, checkpoint.log),
-        Ok(None) | Err(ReadError::Corrupt(..)) => return Ok((Rc::default(), None)),
+        Ok(Some((key, checkpoint))) => (key, checkpoint),
+        Ok(None) | Err(ReadError::Corrupt(..)) => return Ok((Rc::default(), None, None)),
         Err(error) => return Err(error.into()),
     };
-    let usable = usable_part(shard, partition, &stored).await?;
-    let digest = (*usable == stored).then_some(key.digest);
-    Ok((usable, digest))
+    let usable = usable_part(shard, partition, &stored.log).await?;
+    let digest = (*usable == stored.log).then_some(key.digest);
+    Ok((usable, digest, stored.removal))
 }
 
 /// The part of a snapshot that a restore could use.
@@ -243,8 +253,8 @@ async fn write(
     }
     ownership::check(shard).await?;
     let known = state.latest.borrow().clone().filter(|_| state.is_own.get());
-    let (mut latest, digest) = match known {
-        Some(latest) => (usable_part(shard, partition, &latest).await?, None),
+    let (mut latest, digest, mut removal) = match known {
+        Some(latest) => (usable_part(shard, partition, &latest).await?, None, state.removal.get()),
         None => read_latest(shard, partition).await?,
     };
     let start = log.log_start_offset().get();
@@ -254,7 +264,9 @@ async fn write(
         state.latest.replace(Some(latest));
         return Ok(());
     }
+    let has_removal = shard.view.image().formats() >= formats::SNAPSHOT_REMOVAL_OFFSET;
     let is_replaced = is_discarded
+        || has_removal && removal.is_none()
         || !is_prefix(&latest, log)
         || is_outgrown(&latest, log.size_bytes(), shard.world.wall_ms());
     if is_complete
@@ -271,7 +283,7 @@ async fn write(
     }
     if !state.is_swept.get() {
         // Also identifies the cluster that must delete the objects if the topic is deleted.
-        publish(shard, partition, state, Rc::clone(&latest)).await?;
+        publish(shard, partition, state, Rc::clone(&latest), removal).await?;
     }
     let paused = log.pause_removals();
     let mut lacks_tombstones = is_overtaken(&latest, partition, state);
@@ -281,16 +293,37 @@ async fn write(
         let age_ms = shard.world.wall_ms().abs_diff(last.uploaded_ms);
         lacks_tombstones &= age_ms >= partition.config().delete_retention_ms;
     }
-    let mut next =
-        if is_replaced || lacks_tombstones { RemoteLog::default() } else { (*latest).clone() };
+    let mut next = if is_replaced || lacks_tombstones {
+        removal = has_removal.then(|| log.compaction_bounds().removal.get());
+        RemoteLog::default()
+    } else {
+        // If objects are missing, their offsets are uploaded from a log that may be less compacted.
+        removal = removal.map(|it| it.min(latest.next()));
+        (*latest).clone()
+    };
     next.advance(0, start.max(next.start()));
-    loop {
+    let mut previous = 0;
+    for round in 0.. {
         let offsets = next.next().max(start)..committed(partition);
         if offsets.is_empty() {
             break;
         }
+        let count = offsets.end - offsets.start;
+        if round >= ROUNDS_MIN && count >= previous {
+            return Err(TieringError::TooSlow);
+        }
+        previous = count;
+        let end = Offset::new(offsets.end).unwrap_or_default();
+        let undecided = log.first_undecided(end);
         upload(shard, partition, limits, offsets, &mut next).await?;
-        if log.cleaned_offset().max(log.compaction_bounds().superseding).get() <= next.next() {
+        // If a transaction that was open at the end has been decided, its records may have
+        // superseded others. While it stays open, compaction cannot pass it.
+        let superseding = superseding_offset(log);
+        let settled = Offset::new(committed(partition)).unwrap_or_default();
+        let lacks_marker = undecided.is_some_and(|it| it < superseding)
+            && log.first_undecided(settled) != undecided
+            && !mutation::on(Bug::SnapshotLacksMarker);
+        if superseding <= end && !lacks_marker {
             break;
         }
     }
@@ -298,7 +331,7 @@ async fn write(
     let known = state.latest.borrow().clone().unwrap_or_default();
     let drops_segments = known.tail().iter().any(|it| !next.lists(&it.name));
     state.is_swept.set(state.is_swept.get() && !drops_segments);
-    publish(shard, partition, state, Rc::new(next)).await
+    publish(shard, partition, state, Rc::new(next), removal).await
 }
 
 /// Uploads `offsets` and adds the segments to `snapshot`.
@@ -337,10 +370,12 @@ async fn publish(
     partition: &Partition,
     state: &SnapshotProgress,
     snapshot: Rc<RemoteLog>,
+    removal: Option<i64>,
 ) -> Result<(), TieringError> {
-    let checkpoint = checkpoint::current(shard, partition.id, &snapshot)?;
+    let checkpoint = Checkpoint { removal, ..checkpoint::current(shard, partition.id, &snapshot)? };
     checkpoint::publish(shard, partition, &state.checkpoints, NAMESPACE, &checkpoint).await?;
     state.latest.replace(Some(Rc::clone(&snapshot)));
+    state.removal.set(removal);
     state.is_own.set(true);
     if !ownership::may_delete(shard) {
         return Ok(());

@@ -54,7 +54,7 @@ struct Index {
 fn contents<'a>(object: &'a [u8], magic: &[u8]) -> Option<Reader<'a>> {
     let (covered, crc) = object.split_last_chunk()?;
     let mut contents = Reader(covered.strip_prefix(magic)?);
-    let newest = if magic == b"CORELOGB" { 2 } else { 1 };
+    let newest = if matches!(magic, b"CORELOGB" | b"CORELOGC") { 2 } else { 1 };
     let is_known = (1..=newest).contains(&contents.u32()?);
     (is_known && crc32c::crc32c(covered) == u32::from_be_bytes(*crc)).then_some(contents)
 }

@@ -10,7 +10,7 @@ use protocol::crc::crc32c;
 use protocol::{LeaderEpoch, TopicId, TopicPartition};
 
 use super::RemoteLog;
-use super::objects::{Namespace, open, parse_partition, seal};
+use super::objects::{Namespace, open_versions, parse_partition, seal_with};
 use crate::fields::{DecodeError, Field, Fields};
 use crate::image::ConfigMap;
 use crate::recovery::generation;
@@ -43,11 +43,14 @@ pub struct Checkpoint {
     pub topic: TopicDescription,
     /// The remote log, which may lack the newest segments; or the segments of a snapshot.
     pub log: RemoteLog,
+    /// A snapshot's removal offset: it may lack the tombstones and transaction markers below it,
+    /// and has none of the records that those apply to. `None` for a remote log, and below format
+    /// level 11.
+    pub removal: Option<i64>,
 }
 
 encoded! {
     TopicDescription { name, partitions, replication_factor, configs }
-    Checkpoint { cluster_id, metadata_version, partition, topic, log }
 }
 
 impl Checkpoint {
@@ -89,7 +92,14 @@ impl Checkpoint {
 
     /// Returns the object's bytes.
     pub fn encode(&self) -> Vec<u8> {
-        seal(CHECKPOINT_MAGIC, 1, self)
+        seal_with(CHECKPOINT_MAGIC, if self.removal.is_some() { 2 } else { 1 }, |out| {
+            self.cluster_id.put(out);
+            self.metadata_version.put(out);
+            self.partition.put(out);
+            self.topic.put(out);
+            self.log.put(out);
+            self.removal.iter().for_each(|it| it.put(out));
+        })
     }
 
     /// Decodes the checkpoint that was read from `key`.
@@ -97,7 +107,16 @@ impl Checkpoint {
     /// # Errors
     /// Fails if the object is corrupt, has a newer version, or belongs to another key.
     pub fn decode(key: &CheckpointKey, bytes: &[u8]) -> Result<Self, DecodeError> {
-        let it: Self = open(CHECKPOINT_MAGIC, bytes)?;
+        let (version, mut fields) = open_versions(CHECKPOINT_MAGIC, 2, bytes)?;
+        let it = Self {
+            cluster_id: fields.take("cluster_id")?,
+            metadata_version: fields.take("metadata_version")?,
+            partition: fields.take("partition")?,
+            topic: fields.take("topic")?,
+            log: fields.take("log")?,
+            removal: (version >= 2).then(|| fields.take("removal")).transpose()?,
+        };
+        fields.end()?;
         let is_own = it.key(key.namespace, key.leader_epoch, key.number) == *key;
         if is_own { Ok(it) } else { Err(DecodeError::Invalid("checkpoint name")) }
     }

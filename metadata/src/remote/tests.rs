@@ -163,8 +163,11 @@ fn manifests_and_checkpoints_round_trip_only_under_their_own_keys() {
         partition: partition(),
         topic,
         log,
+        removal: None,
     };
     for namespace in Namespace::ALL {
+        let removal = (namespace == Namespace::Snapshots).then_some(7);
+        let checkpoint = Checkpoint { removal, ..checkpoint.clone() };
         let key = checkpoint.key(namespace, LeaderEpoch::ZERO, 9);
         let digest = key.digest;
         let other =

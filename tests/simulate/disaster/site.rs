@@ -94,7 +94,7 @@ impl Site {
         config
     }
 
-    fn start(&self, node: u8) {
+    pub(crate) fn start(&self, node: u8) {
         let world = self.sim.world(self.machine(node));
         if node == 0 {
             let served = coordinator::serve(world.clone(), self.coordinator(), |_| {});
@@ -141,6 +141,12 @@ impl Site {
             Some((broker, false)) => self.start(broker),
             None => {}
         }
+    }
+
+    /// Empties the disk of a broker that is down.
+    #[cfg(test)]
+    pub(crate) fn replace_disk(&self, broker: u8) {
+        self.sim.replace_disk(self.machine(broker), self.seed);
     }
 
     #[cfg(test)]

@@ -1,7 +1,5 @@
 //! Fixed schedules for faults that were found in a review, checked by the same model.
 
-use std::collections::BTreeSet;
-
 use client::{Producer, ProducerConfig, Record};
 use inspect::tiering::TieredPartition;
 
@@ -9,6 +7,7 @@ use super::*;
 use crate::tiering::partitions;
 
 mod repeated;
+mod snapshots;
 
 const TIERING: &[(&str, &str)] = &[("remote.storage.enable", "true"), ("retention.bytes", "-1")];
 const SHORT_LOCAL_RETENTION: &[(&str, &str)] = &[("local.retention.ms", "500")];
@@ -117,59 +116,6 @@ fn an_unclean_leader_loads_the_snapshot_instead_of_replacing_it() {
         it.world.sleep(QUIET * 2).await;
         it.model.check_compacted(&it.site, true).await;
     });
-}
-
-#[test]
-fn a_snapshot_is_replaced_if_a_later_tombstone_was_removed_before_its_retention_was_raised() {
-    for has_new_leader in [false, true] {
-        run(async |it| {
-            let admin = it.site.admin().await;
-            let set = async |interval, retention| {
-                let topic = changes(&[("delete.retention.ms", retention)]);
-                admin.alter_configs(COMPACTED, &topic).await.unwrap();
-                let cluster = changes(&[("remote.log.snapshot.interval.ms", interval)]);
-                admin.alter_cluster_configs(None, &cluster).await.unwrap();
-                it.world.sleep(QUIET).await;
-            };
-            let producer =
-                Producer::new(&it.site.connect().await, ProducerConfig::default()).unwrap();
-            let send = async |record: Record<'_>| {
-                producer.send(record).await.unwrap().await.unwrap();
-                it.world.sleep(Duration::from_secs(1)).await;
-            };
-            let keys = async |site: &Site| {
-                let admin = site.admin().await;
-                let topic = admin.describe_topic(COMPACTED).await.unwrap();
-                let records = model::read(&admin, &topic, 0).await.unwrap().records;
-                BTreeSet::from_iter(records.into_values().map(|it| it.0))
-            };
-            let value = model::value(0);
-            send(Record::to(COMPACTED).key(&[1]).value(&value)).await;
-            it.world.sleep(QUIET).await;
-
-            set("-1", "100").await;
-            send(Record::to(COMPACTED).key(&[1])).await;
-            for _ in 0..10 {
-                send(Record::to(COMPACTED).key(&[2]).value(&value)).await;
-            }
-            assert_eq!(keys(&it.site).await, BTreeSet::from([2]));
-            if has_new_leader {
-                for broker in BROKERS {
-                    it.site.fail(broker, false);
-                    it.world.sleep(QUIET).await;
-                    it.site.heal();
-                    it.world.sleep(QUIET).await;
-                }
-            }
-            set("2000", "86400000").await;
-
-            let from_cluster = admin.describe_cluster().await.unwrap().cluster_id;
-            it.start_empty_cluster().await;
-            let options = RestoreOptions { from_cluster, ..RestoreOptions::default() };
-            it.restore_with(&options).await.unwrap();
-            assert_eq!(keys(&it.site).await, BTreeSet::from([2]), "{has_new_leader}");
-        });
-    }
 }
 
 #[test]

@@ -29,7 +29,7 @@ pub(super) struct Transactions {
 }
 
 /// Returns the offsets that a consumer receives, each with its transaction, and where they end.
-async fn read(
+pub(super) async fn read(
     admin: &Admin,
     topic: &str,
     isolation: Isolation,

@@ -116,6 +116,8 @@ pub(crate) struct SnapshotProgress {
     pub(crate) latest: RefCell<Option<Rc<RemoteLog>>>,
     /// Whether this leader has published `latest`. A former leader may still replace its snapshot.
     pub(crate) is_own: Cell<bool>,
+    /// The removal offset of the snapshot that this leader has published, if it has one.
+    pub(crate) removal: Cell<Option<i64>>,
     /// Before this leader's first attempt, tombstones and transaction markers may have been removed
     /// below this offset.
     pub(crate) inherited_removal: i64,
