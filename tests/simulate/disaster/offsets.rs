@@ -47,6 +47,8 @@ struct Offsets {
     histories: BTreeMap<&'static str, History>,
     /// What was written to the compacted topic, without the records that restores have lost.
     compacted: Records,
+    /// By topic, where the records end that the running cluster has restored.
+    restored_ends: BTreeMap<&'static str, i64>,
     /// The offsets in the running cluster at the last check, by index into `groups`.
     committed: BTreeMap<usize, i64>,
     /// The ids of the lost clusters, oldest first.
@@ -67,6 +69,7 @@ pub(crate) async fn simulate(sim: Sim, world: World) -> Totals {
         groups: Vec::new(),
         histories: BTreeMap::new(),
         compacted: Records::new(),
+        restored_ends: BTreeMap::new(),
         committed: BTreeMap::new(),
         lost: Vec::new(),
         listings: Vec::new(),
@@ -216,11 +219,12 @@ impl Offsets {
         if self.schedule.seeded.chance(30) {
             self.interrupt(source).await;
         }
-        let ends = self.restore(source).await;
+        self.restore(source).await;
         if !self.may_have_diverged {
             for (index, offset) in before {
                 let topic = self.groups[index].topic;
-                let expected = offset.min(ends[topic]).max(self.read(topic).await.offsets.start);
+                let start = self.read(topic).await.offsets.start;
+                let expected = offset.min(self.restored_ends[topic]).max(start);
                 assert_eq!(self.committed.get(&index), Some(&expected), "group {index} in {topic}");
             }
         }
@@ -286,13 +290,11 @@ impl Offsets {
         self.operate().await;
     }
 
-    /// Returns the end of each topic's restored records.
-    async fn restore(&mut self, source: usize) -> BTreeMap<String, i64> {
+    async fn restore(&mut self, source: usize) {
         let report = self.schedule.restore_with(&self.options(source)).await;
         tracing::info!(source, ?report, "a restore has ended");
+        report.expect("the restore succeeds");
         self.check().await;
-        let partitions = report.expect("the restore succeeds").partitions;
-        partitions.into_iter().map(|it| (it.topic, it.offsets.end)).collect()
     }
 
     /// Reads the topics and the groups' offsets, and panics on any violation.
@@ -300,10 +302,11 @@ impl Offsets {
         let (admin, world) = (self.schedule.site.admin().await, self.schedule.world.clone());
         for topic in TOPICS {
             let Read { offsets, records, .. } = self.read(topic).await;
+            if !self.histories.contains_key(topic) {
+                self.restored_ends.insert(topic, offsets.end);
+                self.compacted.retain(|offset, _| topic != COMPACTED || *offset < offsets.end);
+            }
             if topic == COMPACTED && !self.may_have_diverged {
-                if !self.histories.contains_key(topic) {
-                    self.compacted.retain(|offset, _| *offset < offsets.end);
-                }
                 let expected = model::state(self.compacted.iter());
                 assert_eq!(model::state(records.iter()), expected, "in {offsets:?} of {topic}");
             }

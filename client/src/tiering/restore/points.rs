@@ -29,6 +29,8 @@ pub(super) struct StoredLog {
     pub(super) epoch_ends: Vec<(i32, i64)>,
     /// For a compacted topic's snapshot, the epoch of the leader that uploaded its last segment.
     snapshot_epoch: Option<i32>,
+    /// The same for a tiered partition.
+    tiered_epoch: Option<i32>,
 }
 
 /// Where the records end that were restored into a partition.
@@ -52,22 +54,43 @@ pub(super) struct RestorePoints(pub(super) Vec<RestorePoint>);
 
 impl StoredLog {
     pub(super) fn new(segments: &[RemoteSegment], is_snapshot: bool) -> Self {
-        let snapshot_epoch =
-            segments.last().filter(|_| is_snapshot).map(|it| it.name.leader_epoch.get());
+        let epoch = segments.last().map(|it| it.name.leader_epoch.get());
+        let (snapshot_epoch, tiered_epoch) =
+            if is_snapshot { (epoch, None) } else { (None, epoch) };
         let with_records = segments.iter().filter(|it| it.last_epoch >= 0);
         let mut ends = Vec::from_iter(with_records.map(|it| (it.last_epoch, it.name.end)).rev());
         ends.dedup_by_key(|it| it.0);
         ends.truncate(EPOCHS_MAX);
         ends.reverse();
-        Self { epoch_ends: ends, snapshot_epoch }
+        Self { epoch_ends: ends, snapshot_epoch, tiered_epoch }
     }
 
-    /// The offset from which a snapshot has records that the cluster with the restore point
-    /// `origin` may never have had. A snapshot from before that restore may have been incomplete.
+    /// The offset from which these records may differ from those of the cluster with the restore
+    /// point `origin`. That is possible if the last segment is from before its restore, which may
+    /// have found fewer objects, or those of another cluster.
     pub(super) fn diverges_from(&self, origin: &RestorePoint) -> Option<i64> {
-        let is_older = self.snapshot_epoch? <= origin.epoch_max;
-        let loaded_end = if origin.is_confirmed { origin.end.max(0) } else { 0 };
-        (is_older && loaded_end < self.epoch_ends.last()?.1).then_some(loaded_end)
+        if self.snapshot_epoch.or(self.tiered_epoch)? > origin.epoch_max {
+            return None;
+        }
+        let is_loaded = origin.is_confirmed || self.tiered_epoch.is_some();
+        let mut end = if is_loaded { origin.end.max(0) } else { 0 };
+        // If the topic was restored a second time, `origin.stored` may end before `origin.end`.
+        if origin.stored.end().is_some_and(|it| it >= origin.end) {
+            end = end.min(self.common_end(&origin.stored));
+        }
+        (end < self.end()?).then_some(end)
+    }
+
+    fn end(&self) -> Option<i64> {
+        self.epoch_ends.last().map(|it| it.1)
+    }
+
+    /// Two logs are equal up to the lower of their end offsets of a common epoch (KIP-279).
+    fn common_end(&self, other: &Self) -> i64 {
+        let common = self.epoch_ends.iter().rev().find_map(|&(epoch, end)| {
+            other.epoch_ends.iter().find(|it| it.0 == epoch).map(|it| it.1.min(end))
+        });
+        common.unwrap_or(0).max(0)
     }
 }
 
@@ -151,5 +174,34 @@ impl Restore<'_> {
         }
         self.check_marker(topic, name).await?;
         Ok(self.write_points(topic, &points).await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn tiered(epoch_ends: &[(i32, i64)]) -> StoredLog {
+        let tiered_epoch = epoch_ends.last().map(|it| it.0);
+        StoredLog { epoch_ends: epoch_ends.to_vec(), snapshot_epoch: None, tiered_epoch }
+    }
+
+    #[test]
+    fn segments_from_before_a_restore_diverge_where_they_leave_the_restored_history() {
+        let stored = tiered(&[(0, 8), (20, 15)]);
+        let origin = RestorePoint { end: 15, is_confirmed: false, epoch_max: 30, stored };
+        for (found, expected) in [
+            (&[(0, 8), (20, 15)][..], None),
+            (&[(0, 5)], None),
+            (&[(0, 8), (20, 15), (40, 99)], None),
+            (&[(0, 8), (20, 18)], Some(15)),
+            (&[(0, 12)], Some(8)),
+            (&[(0, 8), (10, 12)], Some(8)),
+            (&[(10, 12)], Some(0)),
+        ] {
+            assert_eq!(tiered(found).diverges_from(&origin), expected, "{found:?}");
+        }
+        let restored_again = RestorePoint { end: 99, epoch_max: 50, ..origin };
+        assert_eq!(tiered(&[(20, 15), (40, 99)]).diverges_from(&restored_again), None);
     }
 }

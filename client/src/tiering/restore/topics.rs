@@ -357,9 +357,11 @@ impl Restore<'_> {
                 // Only a cluster that was itself restored can have missed another cluster's
                 // objects. In any other, a segment beyond the backup's end is its own uncommitted
                 // upload.
-                it.diverges_at = (it.diverges_at.filter(|_| was_restored))
-                    .or_else(|| stored.diverges_from(origin?))
-                    .filter(|_| !mutation::on(Bug::RestoredDivergenceIgnored));
+                let by_backup = it.diverges_at.filter(|_| was_restored);
+                let by_point = origin.and_then(|origin| stored.diverges_from(origin));
+                let first = by_backup.into_iter().chain(by_point).min();
+                let first = first.filter(|_| !mutation::on(Bug::RestoredDivergenceIgnored));
+                it.diverges_at = first.map(|first| first.max(it.restored.start));
             }
             self.compacted.extend(is_compacted(&configs).then_some(id));
             let other_epoch =
