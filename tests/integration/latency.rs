@@ -58,13 +58,21 @@ pub(crate) fn stop_broker(fixture: &mut Fixture) -> u32 {
 /// the request can lose even more to another cause, which then is that of the incident.
 fn incident_of(fixture: &Fixture, cause: &str) -> Incident {
     let query = IncidentsQuery { min_duration_ms: Some(1000.0), ..IncidentsQuery::default() };
-    let incidents = inspect(&mut Client::connect(fixture.plan.kafka), &query).incidents;
-    let found = incidents.iter().find(|incident| {
-        let requests = incident.slowest.iter().filter(|request| request.api == "produce");
-        let mut causes = requests.flat_map(|request| &request.causes);
-        causes.any(|it| it.cause == cause && it.duration_ms >= 1000.0)
-    });
-    found.unwrap_or_else(|| panic!("no incident of the cause {cause}: {incidents:#?}")).clone()
+    // The broker explains a slow request only some time after its response.
+    let deadline = Instant::now() + Duration::from_secs(10);
+    loop {
+        let incidents = inspect(&mut Client::connect(fixture.plan.kafka), &query).incidents;
+        let found = incidents.iter().find(|incident| {
+            let requests = incident.slowest.iter().filter(|request| request.api == "produce");
+            let mut causes = requests.flat_map(|request| &request.causes);
+            causes.any(|it| it.cause == cause && it.duration_ms >= 1000.0)
+        });
+        if let Some(found) = found {
+            return found.clone();
+        }
+        assert!(Instant::now() < deadline, "no incident of the cause {cause}: {incidents:#?}");
+        sleep(Duration::from_millis(100));
+    }
 }
 
 /// The line of the OpenMetrics page that starts with `series`.
