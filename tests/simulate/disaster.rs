@@ -208,7 +208,8 @@ impl Schedule {
         }
     }
 
-    /// Removes the objects whose keys match from the store. The result puts them back.
+    /// Takes the objects for which `is_hidden` is true out of the store, and returns a function
+    /// that puts them back.
     fn hide_if(&self, is_hidden: impl Fn(&str) -> bool) -> Box<dyn FnOnce()> {
         let objects = self.objects.clone();
         let hidden =

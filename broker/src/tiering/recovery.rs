@@ -268,7 +268,8 @@ async fn load_snapshot(
     if leader_epoch(shard, id) != Some(epoch) || !shard.tiering.restarting.borrow_mut().insert(id) {
         return Err(TieringError::NotLeader);
     }
-    // Without the snapshot's own offset, assume that a follower's older log is like this one.
+    // Checkpoints below format level 11 have no removal offset. If this replica had older records,
+    // its followers may have some too, and an offset at the end makes them copy the log again.
     let removal = checkpoint.removal.filter(|_| !mutation::on(Bug::SnapshotRemovalIgnored));
     let removal = removal.unwrap_or(if local_end > 0 { end } else { 0 });
     let loaded = loading.load(start.max(log.log_start_offset().get()), removal, segments).await;

@@ -95,7 +95,8 @@ impl Log {
         RemovalGuard(&self.0.removals)
     }
 
-    /// Notes the removal of tombstones or markers below `end`. Returns false if they must be kept.
+    /// Returns whether compaction may remove a tombstone or a marker, which it may unless removals
+    /// are paused. If so, raises [`Self::removed_below`] to `end`, the offset after that record.
     pub(crate) fn try_remove_below(&self, end: i64) -> bool {
         let Removals { below, guards } = &self.0.removals;
         if guards.get() == 0 {
