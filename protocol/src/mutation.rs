@@ -101,6 +101,8 @@ bugs! {
     RestoredOffsetNotLowered,
     /// A restore takes objects that were missing during an earlier one for the lost cluster's.
     RestoredDivergenceIgnored,
+    /// A segment whose records were replaced is restored if the one that replaced it is missing.
+    ReplacedSegmentRestored,
     /// Replay creates a deleted log again from its `Adopt` entry.
     DeletedLogRevived,
     /// Each replica removes tombstones and transaction markers without regard to the others.

@@ -48,6 +48,18 @@ fn is_complete(stored: &Listing, segment: &RemoteSegment) -> bool {
     found.is_some_and(|it| (it.parts, it.bytes) == (segment.parts, segment.bytes))
 }
 
+/// Whether a later leader has committed other records in place of those of an unlisted segment, as
+/// after a restore that did not find it. `missing` has the committed segments that lack objects, in
+/// offset order. For the complete ones, [`choose_segments`] decides the same.
+fn is_replaced(unlisted: &RemoteSegment, missing: &[RemoteSegment]) -> bool {
+    let before = &missing[..missing.partition_point(|it| it.name.base < unlisted.name.end)];
+    let is_replaced = before.last().is_some_and(|it| {
+        let is_copy = it.last_epoch == unlisted.last_epoch && unlisted.name.end <= it.name.end;
+        it.name.leader_epoch > unlisted.name.leader_epoch && !is_copy
+    });
+    is_replaced && !mutation::on(Bug::ReplacedSegmentRestored)
+}
+
 /// The segments of a snapshot up to the first one that lacks an object. The later ones are of no
 /// use, because a missing tombstone would bring back a deleted key.
 ///
@@ -98,8 +110,9 @@ pub async fn reconcile(
     } else {
         listed.extend(expand(store, partition, &described, &mut damaged).await?.0);
     }
-    listed.retain(|it| is_live(&it.name) && is_complete(&stored, it));
-    let mut found = choose_segments(listed);
+    listed.retain(|it| is_live(&it.name));
+    let (complete, missing) = listed.into_iter().partition(|it| is_complete(&stored, it));
+    let (mut found, missing) = (choose_segments(complete), choose_segments(missing));
 
     let unlisted = stored.iter().filter(|(name, it)| {
         it.has_index && is_live(name) && !overlaps(&found, name.base..name.end)
@@ -109,6 +122,7 @@ pub async fn reconcile(
     let mut reads = stream::iter(&keys).map(|key| store.index(key)).buffered(CONCURRENT_READS);
     while let Some(read) = reads.next().await {
         match read {
+            Ok(index) if is_replaced(&index.segment, &missing) => {}
             Ok(index) if is_complete(&stored, &index.segment) => found.push(index.segment),
             Ok(_) | Err(ReadError::Missing(_)) => {}
             Err(error @ ReadError::Corrupt(..)) => damaged.push(error.to_string()),

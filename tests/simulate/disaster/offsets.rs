@@ -208,8 +208,10 @@ impl Offsets {
         self.schedule.start_empty_cluster().await;
         self.histories.clear();
         let before = std::mem::take(&mut self.committed);
-        self.put_back.take().into_iter().for_each(|it| it());
-        if self.schedule.seeded.chance(30) {
+        let is_any_back = self.put_back.take().map(|put_back| put_back()).is_some();
+        if is_any_back && self.schedule.seeded.chance(50) {
+            self.hide_one_step();
+        } else if self.schedule.seeded.chance(30) {
             self.hide_objects();
         }
 
@@ -255,6 +257,19 @@ impl Offsets {
             |key: &str| !older.contains(key) && kinds.iter().any(|it| key.starts_with(it));
         self.put_back = Some(self.schedule.hide_if(is_hidden));
         self.may_have_diverged = true;
+    }
+
+    /// Removes the segments that were uploaded during one of the last steps, which may leave a hole.
+    fn hide_one_step(&mut self) {
+        self.mark("restored offsets: one step's segments are missing until the next loss");
+        let step = (self.listings.len() - 1).saturating_sub(self.draw(3)).max(1);
+        let lacks_checkpoints = self.schedule.seeded.chance(30);
+        let (older, newer) = (&self.listings[step - 1], &self.listings[step]);
+        let is_hidden = |key: &str| {
+            key.starts_with("topics/") && newer.contains(key) && !older.contains(key)
+                || lacks_checkpoints && key.starts_with("checkpoints/")
+        };
+        self.put_back = Some(self.schedule.hide_if(is_hidden));
     }
 
     fn options(&self, source: usize) -> RestoreOptions {

@@ -357,9 +357,9 @@ impl Restore<'_> {
                 // Only a cluster that was itself restored can have missed another cluster's
                 // objects. In any other, a segment beyond the backup's end is its own uncommitted
                 // upload.
-                let by_backup = it.diverges_at.filter(|_| was_restored);
+                let examined = it.diverges_at.filter(|_| was_restored);
                 let by_point = origin.and_then(|origin| stored.diverges_from(origin));
-                let first = by_backup.into_iter().chain(by_point).min();
+                let first = examined.into_iter().chain(by_point).min();
                 let first = first.filter(|_| !mutation::on(Bug::RestoredDivergenceIgnored));
                 it.diverges_at = first.map(|first| first.max(it.restored.start));
             }
@@ -441,7 +441,7 @@ impl Restore<'_> {
 
     async fn examine(
         &self,
-        FoundTopic { backup: topic, was_tiered, .. }: &FoundTopic,
+        FoundTopic { backup: topic, was_tiered, origin, .. }: &FoundTopic,
         id: TopicPartition,
         known: &PartitionBackup,
     ) -> Result<Examined, ReadError> {
@@ -474,7 +474,9 @@ impl Restore<'_> {
             let mut later = segments.iter().filter(|it| it.name.end > known.next);
             let diverges = found.generation == known.generation
                 && later.any(|it| earlier_epochs.contains(&it.name.leader_epoch.get()));
-            it.diverges_at = diverges.then_some(known.next.max(known.start));
+            let by_backup = diverges.then_some(known.next.max(known.start));
+            let by_point = origin.as_ref().and_then(|it| it.get(id)?.inner_divergence(segments));
+            it.diverges_at = by_backup.into_iter().chain(by_point).min();
             return Ok(it);
         }
         // The offsets begin again, so a discarded remote log must never be taken for the topic's.

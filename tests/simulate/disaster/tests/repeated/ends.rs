@@ -229,6 +229,56 @@ fn a_group_skips_no_record_whose_objects_were_missing_during_the_first_restore()
     });
 }
 
+/// Restores a cluster twice. The first restore misses the offsets from 10 on. They are back for the
+/// second one, which misses `directories` and the restored cluster's offsets 10 to 19, but has its
+/// later segments. Returns what that restore has left out.
+async fn restore_with_swapped_segments(it: &mut Schedule, directories: &[&str]) -> Vec<String> {
+    let keys = |it: &Schedule| it.objects.with_objects(|all| all.clone());
+    let options = it.prepare(10).await;
+    let before = keys(it);
+    it.write(10).await;
+    it.take(Step::Wait).await;
+    it.start_empty_cluster().await;
+    let put_back = it.hide_if(|key| key.starts_with("topics/") && !before.contains_key(key));
+    it.repeat(&options).await;
+
+    it.write(10).await;
+    it.take(Step::Wait).await;
+    let first = keys(it);
+    it.write(10).await;
+    assert_eq!(it.consume_all("group").await[1].offset, 30);
+    let options = RestoreOptions { from_cluster: it.cluster_id().await, ..options };
+    it.start_empty_cluster().await;
+    let is_late = |key: &str| match key.starts_with("topics/") {
+        true => first.contains_key(key) && !before.contains_key(key),
+        false => directories.iter().any(|it| key.starts_with(it)),
+    };
+    drop(it.hide_if(is_late));
+    put_back();
+    it.repeat(&options).await.left_out
+}
+
+#[test]
+fn an_earlier_clusters_records_do_not_fill_a_hole() {
+    run(async |it| {
+        let left_out = restore_with_swapped_segments(it, &[]).await;
+        assert!(matches!(&left_out[..], [it] if it.contains("10-19 lack")), "{left_out:?}");
+        let admin = it.site.admin().await;
+        let read = model::read(&admin, &admin.describe_topic(TIERED).await.unwrap(), 0).await;
+        assert!(read.unwrap().records.into_keys().eq((0..10).chain(20..30)));
+        assert_eq!(it.offsets_of("group").await[1].offset, 30);
+    });
+}
+
+#[test]
+fn without_a_checkpoint_an_earlier_clusters_records_in_a_hole_are_reported() {
+    run(async |it| {
+        let left_out = restore_with_swapped_segments(it, &["checkpoints/"]).await;
+        assert!(matches!(&left_out[..], [it] if it.contains("offsets 10-29")), "{left_out:?}");
+        assert_eq!(it.offsets_of("group").await[1].offset, 10);
+    });
+}
+
 #[test]
 fn a_group_skips_no_record_of_a_snapshot_that_was_missing_during_the_first_restore() {
     run(async |it| {
