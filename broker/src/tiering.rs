@@ -126,9 +126,9 @@ fn note<T>(
 }
 
 fn topic_state(shard: &Shard, partition: &Partition) -> TopicState {
-    let partitions =
-        shard.view.image().topic(partition.id.topic).map_or(0, |it| it.partitions.len());
-    TopicState { config: partition.config(), partitions }
+    let image = shard.view.image();
+    let partitions = image.topic(partition.id.topic).map_or(0, |it| it.partitions.len());
+    TopicState { config: partition.config(), partitions, formats: image.formats() }
 }
 
 fn progress(shard: &Shard, partition: &Partition) -> Rc<LeaderProgress> {

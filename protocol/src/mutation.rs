@@ -103,6 +103,8 @@ bugs! {
     RestoredDivergenceIgnored,
     /// A segment whose records were replaced is restored if the one that replaced it is missing.
     ReplacedSegmentRestored,
+    /// DeleteRecords does not change the snapshot in the store while snapshots are disabled.
+    SnapshotStartOutdated,
     /// Replay creates a deleted log again from its `Adopt` entry.
     DeletedLogRevived,
     /// Each replica removes tombstones and transaction markers without regard to the others.

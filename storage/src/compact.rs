@@ -22,7 +22,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use protocol::Offset;
-use protocol::batch::filter::FilterResult;
+use protocol::batch::filter::{DeleteHorizon, FilterResult};
 use protocol::batch::{CheckedBatch, Compression, HEADER_BYTES, RawBatch};
 use protocol::mutation::{self, Bug};
 
@@ -445,9 +445,15 @@ impl CompactionPass<'_> {
             && (is_compacted_everywhere || mutation::on(Bug::CompactionIgnoresReplicas))
     }
 
-    /// The delete horizon for tombstones and markers that have none yet.
-    fn delete_horizon(&self) -> i64 {
-        self.now_ms.saturating_add(self.settings.delete_retention_ms)
+    /// The delete horizon for tombstones and markers. A batch can come with a horizon from another
+    /// replica or a snapshot. That is too early if this pass may remove records that it applies to,
+    /// because consumers could read those until now.
+    fn delete_horizon(&self, may_remove_records: bool) -> DeleteHorizon {
+        let horizon = self.now_ms.saturating_add(self.settings.delete_retention_ms);
+        match may_remove_records {
+            true => DeleteHorizon::AtLeast(horizon),
+            false => DeleteHorizon::IfUnset(horizon),
+        }
     }
 
     /// Filters a transaction marker, like [`Self::filter_batch`]. It gets its delete horizon when
@@ -466,7 +472,8 @@ impl CompactionPass<'_> {
                 None
             }
             Some(false) | None => {
-                match batch.filter(batch.record_bytes(), self.delete_horizon(), |_| true) {
+                let horizon = self.delete_horizon(records.is_some());
+                match batch.filter(batch.record_bytes(), horizon, |_| true) {
                     Ok(FilterResult::Some(marker)) => Some(marker.encode().ok()),
                     Ok(FilterResult::Untouched | FilterResult::Nothing) | Err(_) => Some(None),
                 }
@@ -529,7 +536,8 @@ impl CompactionPass<'_> {
             }
         };
         let expired = self.undecodable_batch.is_none() && self.is_expired(batch);
-        let filtered = batch.filter(section, self.delete_horizon(), |record| {
+        let is_dirty = last_offset >= self.cleaned.max(self.bounds.removal.get());
+        let filtered = batch.filter(section, self.delete_horizon(is_dirty), |record| {
             let Some(key) = record.key else { return false };
             let newest = self.keys.get(key).is_none_or(|newest| record.offset >= newest);
             let is_removed = || expired && self.log.try_remove_below(record.offset + 1);

@@ -218,16 +218,15 @@ pub(crate) async fn await_checkpoint(
     if !has_manifests(shard) || is_tiered && tiered::remote_log(shard, partition.id).is_none() {
         return Ok(());
     }
-    let start = partition.log.log_start_offset().get();
     let written = async {
         loop {
             let published = match is_tiered {
-                true => Box::pin(publish_remote_log(shard, partition)).await.map(|_| true),
-                false => snapshot::starts_at(shard, partition, start),
+                true => Box::pin(publish_remote_log(shard, partition)).await.map(drop),
+                false => Box::pin(snapshot::publish_start(shard, partition)).await,
             };
             match published {
                 // The store describes another cluster.
-                Ok(true)
+                Ok(())
                 | Err(TieringError::Access(StoreProblem::Copy | StoreProblem::Replaced(_))) => {
                     return Ok(());
                 }

@@ -232,11 +232,8 @@ async fn load_snapshot(
     epoch: LeaderEpoch,
 ) -> Result<Option<RemoteLog>, TieringError> {
     let id = log.partition();
-    if snapshot::Schedule::of(shard).is_none() && log.log_end_offset() > Offset::ZERO {
-        // The snapshot may be outdated.
-        return Ok(None);
-    }
-    let Some((_, checkpoint)) = shard.tiering.current_checkpoint(Namespace::Snapshots, id).await?
+    let Some((key, checkpoint)) =
+        shard.tiering.current_checkpoint(Namespace::Snapshots, id).await?
     else {
         return Ok(None);
     };
@@ -253,7 +250,12 @@ async fn load_snapshot(
         segments.last().map_or((start, i32::MAX), |it| (it.name.end, it.last_epoch));
     let is_newer = log.epoch_at(local_end - 1).is_some_and(|it| it.get() > last_epoch);
     if end <= local_end || is_newer {
-        if log.epoch_at(end - 1).is_some_and(|it| it.get() == last_epoch) {
+        // The deletion applies to the snapshot's history and to earlier ones. A mirror's new copy
+        // can have the same epochs and a lower start.
+        let is_same_copy = Some(key.leader_epoch) >= snapshot::truncation_epoch(shard, id);
+        let newest = checkpoint.log.tail().iter().map(|it| it.last_epoch).max();
+        let newest = newest.or(is_same_copy.then_some(key.leader_epoch.get()));
+        if log.epoch_at(start.min(local_end) - 1).is_some_and(|it| Some(it.get()) <= newest) {
             trim(shard, log, start).await?;
         }
         return Ok(Some(RemoteLog::default()));

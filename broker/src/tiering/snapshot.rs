@@ -39,8 +39,8 @@ const INCREMENTS_MAX: u64 = 1_000;
 /// snapshot fails unless each round is shorter than the last, so that it does not pause the
 /// removal of tombstones for ever.
 const ROUNDS_MIN: u32 = 3;
-/// A snapshot that holds records which compaction has removed is replaced after one day for each of
-/// these amounts in the log, and after a week at most.
+/// A snapshot that may hold records which compaction has removed is replaced after one day for each
+/// of these amounts in the log, and after a week at most.
 const BYTES_PER_DAY: u64 = 4 << 30;
 
 /// The shortest and the longest interval between two snapshots of a partition.
@@ -78,35 +78,58 @@ pub(super) fn latest(shard: &Shard, partition: &Partition) -> Option<Rc<RemoteLo
     state.as_ref()?.latest.borrow().clone()
 }
 
-/// Whether the store has no snapshot of the partition with records below `start`.
-pub(super) fn starts_at(
-    shard: &Shard,
+fn progress_of(shard: &Shard, partition: &Partition) -> Rc<SnapshotProgress> {
+    let new = || {
+        let inherited_removal = removable_below(&partition.log);
+        Rc::new(SnapshotProgress { inherited_removal, ..SnapshotProgress::default() })
+    };
+    Rc::clone(progress(shard, partition).snapshots.borrow_mut().get_or_insert_with(new))
+}
+
+/// Makes sure that the store has no snapshot of the partition with records below the log start.
+/// Does not wait for a running upload. It is needed while snapshots are disabled too, because an
+/// earlier one can still be restored.
+pub(super) async fn publish_start(
+    shard: &Rc<Shard>,
     partition: &Partition,
-    start: i64,
-) -> Result<bool, TieringError> {
-    let has_snapshots = applies_to(partition)
-        && shard.config.object_storage.is_some()
-        && Schedule::of(shard).is_some();
-    if !has_snapshots
-        || start == 0
-        || latest(shard, partition).is_some_and(|it| it.start() >= start)
+) -> Result<(), TieringError> {
+    let start = partition.log.log_start_offset().get();
+    let is_disabled = mutation::on(Bug::SnapshotStartOutdated) && Schedule::of(shard).is_none();
+    if !applies_to(partition) || shard.config.object_storage.is_none() || start == 0 || is_disabled
     {
-        return Ok(true);
+        return Ok(());
     }
-    shard.tiering.access.problem().map_or(Ok(false), |it| Err(it.into()))
+    let state = progress_of(shard, partition);
+    let _turn = state.checkpoints.lock.acquire(1).await;
+    if latest(shard, partition).is_some_and(|it| it.start() >= start) {
+        return Ok(());
+    }
+    let (latest, _, removal) = find_latest(shard, partition, &state).await?;
+    let published = publish(shard, partition, &state, latest, removal).await?;
+    // No snapshot lists the objects of a running upload yet.
+    if !state.is_running.get() {
+        delete_unused(shard, partition, &state, &published).await?;
+    }
+    Ok(())
 }
 
 fn committed(partition: &Partition) -> i64 {
     partition.high_watermark().min(partition.log.durable_offset().get())
 }
 
-/// Whether a snapshot should be replaced by a full copy of a log of `local_bytes`.
-fn is_outgrown(snapshot: &RemoteLog, local_bytes: u64, now_ms: i64) -> bool {
+/// Whether a snapshot should be replaced by a full copy of the log.
+fn is_outgrown(snapshot: &RemoteLog, log: &Log, state: &SnapshotProgress, now_ms: i64) -> bool {
+    // The sizes do not show a small removal: the log also has padding and newer records.
+    let is_compacted = match state.cleaned_at_copy.get() {
+        Some(cleaned) => log.cleaned_offset() > cleaned,
+        None => superseding_offset(log) > Offset::ZERO,
+    };
+    let local_bytes = log.size_bytes();
     let age_ms = snapshot.tail().first().map_or(0, |it| now_ms.saturating_sub(it.uploaded_ms));
     let days = local_bytes.div_ceil(BYTES_PER_DAY).clamp(1, 7).cast_signed();
     snapshot.bytes() > local_bytes.saturating_mul(2).saturating_add(1 << 20)
         || snapshot.segment_count() > INCREMENTS_MAX + snapshot.bytes() / SEGMENT_BYTES
-        || age_ms >= days * 86_400_000 && snapshot.bytes() > local_bytes
+        || age_ms >= days * 86_400_000 && (is_compacted || snapshot.bytes() > local_bytes)
 }
 
 pub(super) fn start_if_due(
@@ -123,12 +146,7 @@ pub(super) fn start_if_due(
         // No snapshot is attempted, so clear any error left from an earlier leader epoch here.
         return shard.tiering.note(partition.id, Activity::Snapshot, None);
     }
-    let new = || {
-        let inherited_removal = removable_below(&partition.log);
-        Rc::new(SnapshotProgress { inherited_removal, ..SnapshotProgress::default() })
-    };
-    let state =
-        Rc::clone(progress(shard, partition).snapshots.borrow_mut().get_or_insert_with(new));
+    let state = progress_of(shard, partition);
     let (log, now, topic) = (&partition.log, shard.world.now(), topic_state(shard, partition));
     let (latest, has_succeeded) = (state.latest.borrow().clone(), state.topic.borrow().is_some());
     let is_trimmed = latest.as_ref().is_some_and(|it| it.start() < log.log_start_offset().get());
@@ -141,8 +159,7 @@ pub(super) fn start_if_due(
         || state.topic.borrow().as_ref() != Some(&topic)
         || !state.checkpoints.obsolete.borrow().is_empty() && ownership::may_delete(shard)
         || latest.is_none_or(|it| {
-            it.next() < committed(partition)
-                || is_outgrown(&it, log.size_bytes(), shard.world.wall_ms())
+            it.next() < committed(partition) || is_outgrown(&it, log, &state, shard.world.wall_ms())
         });
     let (busy_since, last): (Nanos, Option<Nanos>) =
         state.attempts.get().map_or((now, None), |it| (it.0, Some(it.1)));
@@ -173,7 +190,7 @@ pub(super) fn start_if_due(
     });
 }
 
-fn truncation_epoch(shard: &Shard, id: TopicPartition) -> Option<LeaderEpoch> {
+pub(super) fn truncation_epoch(shard: &Shard, id: TopicPartition) -> Option<LeaderEpoch> {
     Some(shard.view.image().links().partition(id)?.truncation?.epoch)
 }
 
@@ -210,12 +227,21 @@ fn is_overtaken(snapshot: &RemoteLog, partition: &Partition, state: &SnapshotPro
     snapshot.next() < removed.min(removable_below(&partition.log)).min(committed(partition))
 }
 
-/// Reads the snapshot of a former leader, its digest if it is complete, and its removal offset. Of
-/// an incomplete one, returns the part that a restore could use.
-async fn read_latest(
-    shard: &Shard,
+/// Returns the current snapshot, its digest if it is complete and of a former leader, and its
+/// removal offset. Of an incomplete one, returns the part that a restore could use.
+async fn find_latest(
+    shard: &Rc<Shard>,
     partition: &Partition,
+    state: &SnapshotProgress,
 ) -> Result<(Rc<RemoteLog>, Option<u32>, Option<i64>), TieringError> {
+    if partition.has_resigned() {
+        return Err(TieringError::NotLeader);
+    }
+    ownership::check(shard).await?;
+    let own = state.latest.borrow().clone().filter(|_| state.is_own.get());
+    if let Some(own) = own {
+        return Ok((usable_part(shard, partition, &own).await?, None, state.removal.get()));
+    }
     let (key, stored) = match shard.tiering.current_checkpoint(NAMESPACE, partition.id).await {
         Ok(Some((key, checkpoint))) => (key, checkpoint),
         Ok(None) | Err(ReadError::Corrupt(..)) => return Ok((Rc::default(), None, None)),
@@ -223,7 +249,11 @@ async fn read_latest(
     };
     let usable = usable_part(shard, partition, &stored.log).await?;
     let digest = (*usable == stored.log).then_some(key.digest);
-    Ok((usable, digest, stored.removal))
+    Ok((usable, digest, stored.removal.filter(|_| has_removal_offsets(shard))))
+}
+
+fn has_removal_offsets(shard: &Shard) -> bool {
+    shard.view.image().formats() >= formats::SNAPSHOT_REMOVAL_OFFSET
 }
 
 /// The part of a snapshot that a restore could use.
@@ -248,15 +278,8 @@ async fn write(
     limits: &Limits,
 ) -> Result<(), TieringError> {
     let (id, log) = (partition.id, &partition.log);
-    if partition.has_resigned() {
-        return Err(TieringError::NotLeader);
-    }
-    ownership::check(shard).await?;
-    let known = state.latest.borrow().clone().filter(|_| state.is_own.get());
-    let (mut latest, digest, mut removal) = match known {
-        Some(latest) => (usable_part(shard, partition, &latest).await?, None, state.removal.get()),
-        None => read_latest(shard, partition).await?,
-    };
+    let turn = state.checkpoints.lock.acquire(1).await;
+    let (mut latest, digest, mut removal) = find_latest(shard, partition, state).await?;
     let start = log.log_start_offset().get();
     let is_complete = latest.next() >= committed(partition) && latest.start() >= start;
     let is_discarded = is_discarded(shard, id, &latest);
@@ -264,11 +287,11 @@ async fn write(
         state.latest.replace(Some(latest));
         return Ok(());
     }
-    let has_removal = shard.view.image().formats() >= formats::SNAPSHOT_REMOVAL_OFFSET;
+    let has_removal = has_removal_offsets(shard);
     let is_replaced = is_discarded
         || has_removal && removal.is_none()
         || !is_prefix(&latest, log)
-        || is_outgrown(&latest, log.size_bytes(), shard.world.wall_ms());
+        || is_outgrown(&latest, log, state, shard.world.wall_ms());
     if is_complete
         && !is_replaced
         && digest == Some(checkpoint::current(shard, id, &latest)?.digest(NAMESPACE))
@@ -276,15 +299,14 @@ async fn write(
         state.latest.replace(Some(latest));
         return Ok(());
     }
-    if latest.start() < start {
-        // DeleteRecords waits for the new start, and the upload may take long.
-        Rc::make_mut(&mut latest).advance(0, start);
-        state.is_swept.set(false);
+    if latest.start() < start || !state.is_swept.get() {
+        // The upload may take long. The checkpoint also identifies the cluster that must delete the
+        // objects if the topic is deleted.
+        latest = publish(shard, partition, state, latest, removal).await?;
+        delete_unused(shard, partition, state, &latest).await?;
     }
-    if !state.is_swept.get() {
-        // Also identifies the cluster that must delete the objects if the topic is deleted.
-        publish(shard, partition, state, Rc::clone(&latest), removal).await?;
-    }
+    drop(turn);
+    let (start, mut cleaned_at_copy) = (log.log_start_offset().get(), state.cleaned_at_copy.get());
     let paused = log.pause_removals();
     let mut lacks_tombstones = is_overtaken(&latest, partition, state);
     if mutation::on(Bug::SnapshotTrustsRetention)
@@ -295,6 +317,7 @@ async fn write(
     }
     let mut next = if is_replaced || lacks_tombstones {
         removal = has_removal.then(|| log.compaction_bounds().removal.get());
+        cleaned_at_copy = Some(log.cleaned_offset());
         RemoteLog::default()
     } else {
         // If objects are missing, their offsets are uploaded from a log that may be less compacted.
@@ -328,13 +351,15 @@ async fn write(
         }
     }
     drop(paused);
-    let known = state.latest.borrow().clone().unwrap_or_default();
-    let drops_segments = known.tail().iter().any(|it| !next.lists(&it.name));
-    state.is_swept.set(state.is_swept.get() && !drops_segments);
-    publish(shard, partition, state, Rc::new(next), removal).await
+    let _turn = state.checkpoints.lock.acquire(1).await;
+    state.is_swept.set(state.is_swept.get() && log.log_start_offset().get() == start);
+    let published = publish(shard, partition, state, Rc::new(next), removal).await?;
+    state.cleaned_at_copy.set(cleaned_at_copy);
+    delete_unused(shard, partition, state, &published).await
 }
 
-/// Uploads `offsets` and adds the segments to `snapshot`.
+/// Uploads `offsets` and adds the segments to `snapshot`. If the log start passes the upload, both
+/// continue from there.
 async fn upload(
     shard: &Rc<Shard>,
     partition: &Partition,
@@ -356,7 +381,14 @@ async fn upload(
         let name = SegmentName { generation: 0, base: offsets.start, end, leader_epoch, nonce };
         let _turn = limits.uploads.acquire(1).await;
         let mut upload = Upload::new(shard, partition, NAMESPACE, name);
-        upload.put_data(limits, bytes).await?;
+        let outcome = upload.put_data(limits, bytes).await;
+        let start = partition.log.log_start_offset().get();
+        if matches!(outcome, Err(TieringError::LocalRead { offset, .. }) if offset < start) {
+            snapshot.advance(0, start);
+            offsets.start = start;
+            continue;
+        }
+        outcome?;
         let is_added = snapshot.add(upload.put_index(began_ms).await?);
         debug_assert!(is_added, "the segments of a snapshot follow each other");
         offsets.start = end;
@@ -364,19 +396,39 @@ async fn upload(
     Ok(())
 }
 
-/// Makes `snapshot` the current one, and deletes the objects that it does not need.
+/// Makes the part of `snapshot` from the log start on the current snapshot, and returns that part.
+/// The caller holds the lock of the checkpoints.
 async fn publish(
     shard: &Rc<Shard>,
     partition: &Partition,
     state: &SnapshotProgress,
-    snapshot: Rc<RemoteLog>,
+    mut snapshot: Rc<RemoteLog>,
     removal: Option<i64>,
-) -> Result<(), TieringError> {
+) -> Result<Rc<RemoteLog>, TieringError> {
+    let (start, known) = (partition.log.log_start_offset().get(), state.latest.borrow().clone());
+    if snapshot.start() < start {
+        Rc::make_mut(&mut snapshot).advance(0, start);
+        state.is_swept.set(false);
+    }
+    if known.is_some_and(|known| known.tail().iter().any(|it| !snapshot.lists(&it.name))) {
+        state.is_swept.set(false);
+    }
     let checkpoint = Checkpoint { removal, ..checkpoint::current(shard, partition.id, &snapshot)? };
     checkpoint::publish(shard, partition, &state.checkpoints, NAMESPACE, &checkpoint).await?;
     state.latest.replace(Some(Rc::clone(&snapshot)));
     state.removal.set(removal);
     state.is_own.set(true);
+    Ok(snapshot)
+}
+
+/// Deletes the objects that the current `snapshot` does not need. The caller holds the lock of the
+/// checkpoints.
+async fn delete_unused(
+    shard: &Rc<Shard>,
+    partition: &Partition,
+    state: &SnapshotProgress,
+    snapshot: &RemoteLog,
+) -> Result<(), TieringError> {
     if !ownership::may_delete(shard) {
         return Ok(());
     }

@@ -132,8 +132,16 @@ impl Draft<'_> {
     }
 
     fn restored_configs(&self, topic: &RestoredTopic) -> Result<ConfigMap, CommandError> {
-        let configs = topic.configs.iter().filter(|it| it.0 != STORED_OVERRIDES);
-        let configs = configs.map(|(key, value)| (key.clone(), Some(value.clone())));
+        const LAG_MAX: &str = "max.compaction.lag.ms";
+        let mut configs = topic.configs.clone();
+        configs.remove(STORED_OVERRIDES);
+        // The minimum may have been a cluster default, which can exceed a topic's own maximum.
+        // Compaction has then observed the minimum.
+        let number = |name: &str| configs.get(name)?.trim().parse::<i64>().ok();
+        if let Some((min, max)) = number("min.compaction.lag.ms").zip(number(LAG_MAX)) {
+            configs.insert(LAG_MAX.to_owned(), max.max(min).to_string());
+        }
+        let configs = configs.into_iter().map(|(key, value)| (key, Some(value)));
         self.check_configs(&configs.collect::<Vec<_>>())
     }
 

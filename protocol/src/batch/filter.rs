@@ -31,6 +31,16 @@ pub enum FilterResult {
     Nothing,
 }
 
+/// The delete horizon (KIP-534) for a batch that retains a tombstone or a transaction marker, in
+/// milliseconds since the Unix epoch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DeleteHorizon {
+    /// For a batch that has none yet.
+    IfUnset(i64),
+    /// For a batch that has none, or an earlier one.
+    AtLeast(i64),
+}
+
 /// A batch with only its retained records, not yet recompressed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FilteredBatch {
@@ -48,7 +58,7 @@ impl CheckedBatch<'_> {
     }
 
     /// Retains the records for which `keep` returns true. If a tombstone or a transaction marker is
-    /// retained and the batch has no delete horizon, sets it to `horizon`.
+    /// retained, applies `horizon`.
     ///
     /// `section` is the uncompressed record section.
     ///
@@ -57,7 +67,7 @@ impl CheckedBatch<'_> {
     pub fn filter(
         &self,
         section: &[u8],
-        horizon: i64,
+        horizon: DeleteHorizon,
         mut keep: impl FnMut(&Record<'_>) -> bool,
     ) -> Result<FilterResult, RecordError> {
         let mut kept = Vec::new();
@@ -83,7 +93,11 @@ impl CheckedBatch<'_> {
             }
             run.end = position(&records);
         }
-        let sets_horizon = tombstones && self.delete_horizon().is_none();
+        let (horizon, applies) = match horizon {
+            DeleteHorizon::IfUnset(horizon) => (horizon, self.delete_horizon().is_none()),
+            DeleteHorizon::AtLeast(horizon) => (horizon, self.delete_horizon() < Some(horizon)),
+        };
+        let sets_horizon = tombstones && applies;
         if count == self.header.record_count() && !sets_horizon {
             return Ok(FilterResult::Untouched);
         }

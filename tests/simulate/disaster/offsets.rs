@@ -45,7 +45,7 @@ struct Offsets {
     groups: Vec<Group>,
     /// The records that the running cluster has served or acknowledged, by topic.
     histories: BTreeMap<&'static str, History>,
-    /// What was written to the compacted topic, without the records that restores have lost.
+    /// What was written to the compacted topic, without the records that were deleted or lost.
     compacted: Records,
     /// By topic, where the records end that the running cluster has restored.
     restored_ends: BTreeMap<&'static str, i64>,
@@ -158,9 +158,16 @@ impl Offsets {
         match self.draw(10) {
             0 | 1 => {
                 self.mark("restored offsets: records are deleted");
-                let offsets = self.read(TIERED).await.offsets;
+                let topic = pick(&mut self.schedule.seeded, &TOPICS);
+                let offsets = self.read(topic).await.offsets;
                 let to = offsets.end - self.draw((offsets.end - offsets.start) as usize) as i64;
-                let delete = async || admin.delete_records(TIERED, 0, Some(to)).await;
+                if topic == COMPACTED {
+                    let policy = changes(&[("cleanup.policy", "compact,delete")]);
+                    let alter = async || admin.alter_configs(topic, &policy).await;
+                    eventually(&world, "the settings change", alter).await;
+                    self.compacted.retain(|offset, _| *offset >= to);
+                }
+                let delete = async || admin.delete_records(topic, 0, Some(to)).await;
                 eventually(&world, "records are deleted", delete).await;
             }
             2 | 3 => {

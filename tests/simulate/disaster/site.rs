@@ -8,7 +8,10 @@ use broker::config::BrokerConfig;
 use client::{Admin, Cluster, ClusterConfig};
 use coordinator::{CoordinatorConfig, Quorum, RecoveryOptions};
 use inspect::backup::BackupQuery;
+use metadata::Record;
 use metadata::backup::Backup;
+use protocol::Offset;
+use protocol::formats::FORMATS;
 use runtime::sim::{NodeId, Sim, SimObjects};
 use runtime::{ObjectStore, TaskClass, World};
 
@@ -31,6 +34,8 @@ pub(crate) struct Site {
     seed: u64,
     /// Whether the brokers have an authorizer and back up their users.
     pub(crate) is_secure: bool,
+    /// The format level that a new cluster starts with, if not the highest.
+    pub(crate) formats: Option<i16>,
     /// The broker that is down, and whether it is only isolated.
     failed: Cell<Option<(u8, bool)>>,
 }
@@ -52,10 +57,19 @@ impl Site {
         is_secure: bool,
     ) -> Self {
         let (sim, world, objects) = (sim.clone(), sim.world(NodeId(50)), objects.clone());
-        Self { sim, world, number, objects, seed, is_secure, failed: Cell::new(None) }
+        Self {
+            sim,
+            world,
+            number,
+            objects,
+            seed,
+            is_secure,
+            formats: None,
+            failed: Cell::new(None),
+        }
     }
 
-    fn machine(&self, node: u8) -> NodeId {
+    pub(crate) fn machine(&self, node: u8) -> NodeId {
         NodeId((60 + 3 * self.number + node).into())
     }
 
@@ -67,7 +81,14 @@ impl Site {
         let listen = self.address(0, QUORUM);
         let (quorum, session_timeout) =
             (Quorum::alone(1, listen.to_string()), Duration::from_secs(3));
-        CoordinatorConfig { listen, quorum, session_timeout, ..coordinator_config(1) }
+        let mut config =
+            CoordinatorConfig { listen, quorum, session_timeout, ..coordinator_config(1) };
+        if let Some(level) = self.formats {
+            config.initial_state.version = Offset::ZERO.plus(1);
+            config.initial_state.records =
+                vec![Record::FeatureLevel { name: FORMATS.into(), level }];
+        }
+        config
     }
 
     fn broker(&self, id: u8) -> BrokerConfig {

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use metadata::config::TopicConfig;
 use metadata::remote::objects::ObjectKey;
 use metadata::remote::{RemoteLog, RemoteSegment, SegmentName};
+use protocol::Offset;
 use runtime::Nanos;
 use runtime::sync::Semaphore;
 
@@ -49,11 +50,14 @@ pub(crate) struct LeaderProgress {
 pub(crate) struct TopicState {
     pub(crate) config: Rc<TopicConfig>,
     pub(crate) partitions: usize,
+    /// The cluster's format level, on which the contents of a checkpoint depend.
+    pub(crate) formats: i16,
 }
 
 impl PartialEq for TopicState {
     fn eq(&self, other: &Self) -> bool {
-        Rc::ptr_eq(&self.config, &other.config) && self.partitions == other.partitions
+        Rc::ptr_eq(&self.config, &other.config)
+            && (self.partitions, self.formats) == (other.partitions, other.formats)
     }
 }
 
@@ -121,6 +125,8 @@ pub(crate) struct SnapshotProgress {
     /// Before this leader's first attempt, tombstones and transaction markers may have been removed
     /// below this offset.
     pub(crate) inherited_removal: i64,
+    /// The log's cleaned offset when this leader began the full copy that `latest` builds on.
+    pub(crate) cleaned_at_copy: Cell<Option<Offset>>,
     /// The topic's settings when the latest attempt began; `None` if that attempt failed.
     pub(crate) topic: RefCell<Option<TopicState>>,
     /// Since when the partition has changed without a pause, and when the latest attempt began.

@@ -1,5 +1,6 @@
 //! Tests that filtering a batch leaves the retained records unchanged.
 
+use super::DeleteHorizon::{AtLeast, IfUnset};
 use super::*;
 use crate::batch::RawBatch;
 use crate::batch::builder::BatchBuilder;
@@ -51,7 +52,7 @@ fn decode_records(bytes: &[u8]) -> Vec<RecordFields> {
 
 fn filtered(bytes: &[u8], keep: impl FnMut(&Record<'_>) -> bool) -> FilterResult {
     let batch = RawBatch(bytes).check().unwrap();
-    batch.filter(&section(&batch), HORIZON, keep).unwrap()
+    batch.filter(&section(&batch), IfUnset(HORIZON), keep).unwrap()
 }
 
 #[test]
@@ -107,12 +108,29 @@ fn delete_horizon_is_set_only_once() {
     let FilterResult::Some(left) = filtered(&bytes, |_| true) else { panic!() };
     let once = left.encode().unwrap();
     let old = RawBatch(&once).check().unwrap();
-    assert_eq!(old.filter(&section(&old), HORIZON + 5, |_| true), Ok(FilterResult::Untouched));
-    let fewer = old.filter(&section(&old), HORIZON + 5, |it| it.offset > 1010).unwrap();
+    assert_eq!(
+        old.filter(&section(&old), IfUnset(HORIZON + 5), |_| true),
+        Ok(FilterResult::Untouched)
+    );
+    let fewer = old.filter(&section(&old), IfUnset(HORIZON + 5), |it| it.offset > 1010).unwrap();
     let FilterResult::Some(left) = fewer else { panic!() };
     let twice = left.encode().unwrap();
     assert_eq!(RawBatch(&twice).check().unwrap().delete_horizon(), Some(HORIZON));
     assert_eq!(decode_records(&twice), decode_records(&bytes)[11..]);
+}
+
+#[test]
+fn delete_horizon_can_be_postponed() {
+    let bytes = batch(Compression::Zstd);
+    let FilterResult::Some(left) = filtered(&bytes, |_| true) else { panic!() };
+    let once = left.encode().unwrap();
+    let old = RawBatch(&once).check().unwrap();
+    let at_least = |horizon| old.filter(&section(&old), AtLeast(horizon), |_| true).unwrap();
+    assert_eq!(at_least(HORIZON - 5), FilterResult::Untouched);
+    let FilterResult::Some(left) = at_least(HORIZON + 5) else { panic!() };
+    let twice = left.encode().unwrap();
+    assert_eq!(RawBatch(&twice).check().unwrap().delete_horizon(), Some(HORIZON + 5));
+    assert_eq!(decode_records(&twice), decode_records(&bytes));
 }
 
 #[test]
@@ -152,7 +170,7 @@ fn malformed_record_is_an_error() {
     let batch = RawBatch(&bytes).check().unwrap();
     let mut malformed = batch.record_bytes().to_vec();
     malformed[0] = 0x03;
-    assert!(batch.filter(&malformed, HORIZON, |_| true).is_err());
+    assert!(batch.filter(&malformed, IfUnset(HORIZON), |_| true).is_err());
     malformed.truncate(40);
-    assert!(batch.filter(&malformed, HORIZON, |_| true).is_err());
+    assert!(batch.filter(&malformed, IfUnset(HORIZON), |_| true).is_err());
 }

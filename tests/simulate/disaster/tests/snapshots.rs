@@ -1,18 +1,21 @@
-//! Fixed schedules in which compaction meets the upload or the loading of a snapshot.
+//! Fixed schedules in which compaction or a deletion meets the upload or the loading of a snapshot.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use client::Isolation;
+use protocol::formats::SNAPSHOT_REMOVAL_OFFSET;
 
 use super::*;
 
 const INTERVAL: &str = "remote.log.snapshot.interval.ms";
 const COPY_LIMIT: &str = "remote.log.manager.copy.max.bytes.per.second";
 const RETENTION: &str = "delete.retention.ms";
+const FETCH_LIMIT: &str = "remote.log.manager.fetch.max.bytes.per.second";
 const DAY_MS: &str = "86400000";
 /// The key whose fate a test checks.
 const KEY: u8 = 1;
 const OTHER_KEY: u8 = 2;
+const SECRET: &[u8] = b"a secret";
 
 impl Schedule {
     async fn set_for_cluster(&self, name: &str, value: &str) {
@@ -57,6 +60,21 @@ impl Schedule {
     async fn stop(&self, broker: u8) {
         self.site.fail(broker, false);
         self.world.sleep(QUIET * 2).await;
+    }
+
+    async fn delete_below(&self, offset: i64) {
+        self.set_for_compacted("cleanup.policy", "compact,delete").await;
+        self.site.admin().await.delete_records(COMPACTED, 0, Some(offset)).await.unwrap();
+    }
+
+    fn has_stored(&self, value: &[u8]) -> bool {
+        let has_value = |bytes: &[u8]| bytes.windows(value.len()).any(|it| it == value);
+        self.objects.with_objects(|all| all.values().any(|it| has_value(it)))
+    }
+
+    fn snapshot_objects(&self) -> BTreeSet<String> {
+        let keys = self.objects.with_objects(|all| Vec::from_iter(all.keys().cloned()));
+        keys.into_iter().filter(|key| key.starts_with("snapshots/")).collect()
     }
 
     async fn lose_and_restore(&mut self) {
@@ -223,5 +241,164 @@ fn a_follower_gets_the_tombstones_of_a_loaded_snapshot_that_is_compacted_during_
         it.site.until_replicas_are_in_sync().await;
         it.stop(2).await;
         assert_eq!(it.keys().await[0], [OTHER_KEY].into());
+    });
+}
+
+#[test]
+fn a_topic_is_restored_if_the_default_minimum_compaction_lag_exceeded_its_maximum() {
+    run(async |it| {
+        it.set_for_cluster("log.cleaner.min.compaction.lag.ms", DAY_MS).await;
+        it.set_for_compacted("max.compaction.lag.ms", "600000").await;
+        it.put(KEY, Some(&[0; 8])).await;
+        it.world.sleep(QUIET).await;
+        it.lose_and_restore().await;
+        assert_eq!(it.keys().await[0], [KEY].into());
+    });
+}
+
+#[test]
+fn a_small_overwritten_value_leaves_the_store_after_a_day() {
+    run(async |it| {
+        it.put(KEY, Some(SECRET)).await;
+        it.world.sleep(QUIET).await;
+        for key in 1..6 {
+            it.put(key, Some(&[0; 8])).await;
+        }
+        it.set_for_compacted("segment.ms", "864000000").await;
+        assert!(it.has_stored(SECRET));
+        let next_day = || it.site.sim.set_wall_ms(it.world.wall_ms() + 90_000_000);
+        // With the records that are not yet copied, the log is always larger than the snapshot.
+        let producer = Producer::new(&it.site.connect().await, ProducerConfig::default()).unwrap();
+        for key in 0u32..1_000 {
+            if key == 100 {
+                next_day();
+            }
+            let key = key.to_be_bytes();
+            let record = Record::to(COMPACTED).key(&key).value(&[0; 500]);
+            producer.send(record).await.unwrap().await.unwrap();
+            it.world.sleep(Duration::from_millis(5)).await;
+        }
+        assert!(!it.has_stored(SECRET));
+
+        it.world.sleep(QUIET).await;
+        let before = it.snapshot_objects();
+        next_day();
+        it.world.sleep(QUIET).await;
+        assert_eq!(it.snapshot_objects(), before, "an unchanged log is not copied again");
+    });
+}
+
+#[test]
+fn deleted_records_leave_the_store_while_snapshots_are_disabled() {
+    run(async |it| {
+        it.put(KEY, Some(SECRET)).await;
+        it.world.sleep(QUIET).await;
+        it.put(OTHER_KEY, Some(&[0; 8])).await;
+        it.world.sleep(QUIET).await;
+        it.set_for_cluster(INTERVAL, "-1").await;
+        it.delete_below(1).await;
+        assert!(!it.has_stored(SECRET));
+        it.lose_and_restore().await;
+        assert_eq!(it.keys().await[0], [OTHER_KEY].into());
+    });
+}
+
+#[test]
+fn a_deletion_of_records_does_not_wait_for_an_upload_and_is_not_undone_by_it() {
+    for (start, waits) in [(1, false), (1, true), (40, true)] {
+        run(async |it| {
+            it.put(0, Some(SECRET)).await;
+            it.world.sleep(QUIET).await;
+            it.set_for_cluster(INTERVAL, "-1").await;
+            for key in 1..=40 {
+                it.put(key, Some(&vec![0; 1_000_000])).await;
+            }
+            it.set_for_cluster(COPY_LIMIT, "200000").await;
+            it.set_for_cluster(INTERVAL, "2000").await;
+            it.delete_below(start.into()).await;
+            let admin = it.site.admin().await;
+            for _ in (0..100).filter(|_| waits) {
+                it.world.sleep(Duration::from_secs(5)).await;
+                let problems = admin.cluster_health().await.unwrap().problems;
+                assert!(problems.iter().all(|it| it.kind != "snapshot_failing"), "{problems:?}");
+            }
+            assert!(!waits || !it.has_stored(SECRET));
+            it.lose_and_restore().await;
+            assert_eq!(it.keys().await[0], (start..=40).filter(|_| waits).collect());
+        });
+    }
+}
+
+#[test]
+fn an_unclean_leader_deletes_its_records_if_all_those_of_the_snapshot_were_deleted() {
+    run(async |it| {
+        it.put(KEY, Some(&[0; 8])).await;
+        it.stop(2).await;
+        it.delete_below(1).await;
+        it.stop(1).await;
+        assert_eq!(it.keys().await[1], [].into());
+    });
+}
+
+#[test]
+fn an_interrupted_load_is_repeated_while_snapshots_are_disabled() {
+    run(async |it| {
+        it.put(0, Some(&[0; 8])).await;
+        it.stop(2).await;
+        for key in 1..=40 {
+            it.put(key, Some(&vec![0; 1_000_000])).await;
+        }
+        it.world.sleep(QUIET).await;
+        it.set_for_cluster(INTERVAL, "-1").await;
+        it.set_for_cluster(FETCH_LIMIT, "1000000").await;
+        it.site.replace_disk(2);
+        it.stop(1).await;
+        it.site.sim.end_process(it.site.machine(2));
+        it.world.sleep(QUIET).await;
+        it.site.start(2);
+        it.world.sleep(Duration::from_secs(200)).await;
+        assert_eq!(it.keys().await[0], (0..=40).collect());
+    });
+}
+
+#[test]
+fn a_loaded_tombstone_is_retained_from_the_removal_of_its_value_on() {
+    run(async |it| {
+        it.set_for_compacted(RETENTION, "60000").await;
+        it.put(KEY, Some(&[0; 8])).await;
+        it.world.sleep(QUIET).await;
+        it.set_for_cluster(INTERVAL, "-1").await;
+        it.put(KEY, None).await;
+        it.compact().await;
+        it.set_for_cluster(INTERVAL, "2000").await;
+        it.world.sleep(Duration::from_secs(60)).await;
+
+        it.lose_and_restore().await;
+        it.compact().await;
+        assert_eq!(it.keys().await, [[OTHER_KEY].into(), [KEY, OTHER_KEY].into()]);
+        it.world.sleep(Duration::from_secs(60)).await;
+        it.compact().await;
+        assert_eq!(it.keys().await[1], [OTHER_KEY].into());
+    });
+}
+
+#[test]
+fn an_idle_partition_is_copied_again_once_checkpoints_have_removal_offsets() {
+    run(async |it| {
+        it.site.kill_all();
+        it.objects.with_objects(BTreeMap::clear);
+        it.replace_site();
+        it.site.formats = Some(SNAPSHOT_REMOVAL_OFFSET - 1);
+        it.site.start_all();
+        it.site.until_brokers_serve().await;
+        it.create_topics().await;
+        it.put(KEY, Some(SECRET)).await;
+        it.world.sleep(QUIET).await;
+        let before = it.snapshot_objects();
+        assert!(it.has_stored(SECRET));
+
+        it.site.admin().await.finalize_formats(SNAPSHOT_REMOVAL_OFFSET).await.unwrap();
+        it.world.sleep(QUIET).await;
+        assert!(it.has_stored(SECRET) && it.snapshot_objects().is_disjoint(&before));
     });
 }
