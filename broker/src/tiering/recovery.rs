@@ -224,7 +224,7 @@ async fn append_unlisted(
 }
 
 /// Replaces the log by the partition's snapshot, if that has more records of the same or a later
-/// history. Returns an empty value if there is a snapshot, which an earlier attempt may have
+/// history. Returns an empty value if there may be a snapshot, which an earlier attempt may have
 /// loaded.
 async fn load_snapshot(
     shard: &Rc<Shard>,
@@ -232,12 +232,19 @@ async fn load_snapshot(
     epoch: LeaderEpoch,
 ) -> Result<Option<RemoteLog>, TieringError> {
     let id = log.partition();
+    // An interrupted load leaves a log that ends below its superseding offset.
+    let is_whole = log.log_end_offset() > Offset::ZERO
+        && log.log_end_offset() >= log.compaction_bounds().superseding;
+    if is_whole && snapshot::Schedule::of(shard).is_none() {
+        // The snapshot may be of another history, as after a failback.
+        return Ok(Some(RemoteLog::default()));
+    }
     let Some((key, checkpoint)) =
         shard.tiering.current_checkpoint(Namespace::Snapshots, id).await?
     else {
         return Ok(None);
     };
-    if snapshot::is_discarded(shard, id, &checkpoint.log) {
+    if snapshot::is_discarded(shard, id, &checkpoint.log, key.leader_epoch) {
         return Ok(None);
     }
     let segments = complete_segments(&*shard.tiering, id, &checkpoint.log).await?;
@@ -247,15 +254,11 @@ async fn load_snapshot(
     }
     let (start, local_end) = (checkpoint.log.start(), log.log_end_offset().get());
     let (end, last_epoch) =
-        segments.last().map_or((start, i32::MAX), |it| (it.name.end, it.last_epoch));
+        segments.last().map_or((start, key.leader_epoch.get()), |it| (it.name.end, it.last_epoch));
     let is_newer = log.epoch_at(local_end - 1).is_some_and(|it| it.get() > last_epoch);
     if end <= local_end || is_newer {
-        // The deletion applies to the snapshot's history and to earlier ones. A mirror's new copy
-        // can have the same epochs and a lower start.
-        let is_same_copy = Some(key.leader_epoch) >= snapshot::truncation_epoch(shard, id);
-        let newest = checkpoint.log.tail().iter().map(|it| it.last_epoch).max();
-        let newest = newest.or(is_same_copy.then_some(key.leader_epoch.get()));
-        if log.epoch_at(start.min(local_end) - 1).is_some_and(|it| Some(it.get()) <= newest) {
+        // The deletion applies to the snapshot's history and to earlier ones.
+        if log.epoch_at(start.min(local_end) - 1).is_some_and(|it| it.get() <= last_epoch) {
             trim(shard, log, start).await?;
         }
         return Ok(Some(RemoteLog::default()));
@@ -342,15 +345,16 @@ impl Loading<'_> {
                 [removal.min(end), end].map(|it| Offset::new(it).unwrap_or_default());
             log.set_compaction_bounds(CompactionBounds { removal, superseding }).map_err(failed)
         };
-        set_bounds(segments.last().map_or(start.get(), |it| it.name.end))?;
+        // The log stays incomplete until it has its start offset too.
+        set_bounds(segments.last().map_or(start.get(), |it| it.name.end) + 1)?;
         self.copy(segments).await?;
         #[cfg(feature = "mutation")]
         if mutation::on(Bug::LoadedTransactionsAborted) {
             abort_transactions(log);
         }
         let end = log.log_end_offset();
-        set_bounds(end.get())?;
         trim(shard, log, start.get()).await?;
+        set_bounds(end.get())?;
         tracing::info!(partition = %id, %end, "loaded a snapshot from the object store");
         Ok(())
     }

@@ -94,18 +94,22 @@ pub(super) async fn publish_start(
     partition: &Partition,
 ) -> Result<(), TieringError> {
     let start = partition.log.log_start_offset().get();
-    let is_disabled = mutation::on(Bug::SnapshotStartOutdated) && Schedule::of(shard).is_none();
-    if !applies_to(partition) || shard.config.object_storage.is_none() || start == 0 || is_disabled
-    {
+    if !applies_to(partition) || shard.config.object_storage.is_none() || start == 0 {
         return Ok(());
     }
     let state = progress_of(shard, partition);
     let _turn = state.checkpoints.lock.acquire(1).await;
-    if latest(shard, partition).is_some_and(|it| it.start() >= start) {
+    let found = find_latest(shard, partition, &state).await?;
+    if Schedule::of(shard).is_none()
+        && (found.is_none() || mutation::on(Bug::SnapshotStartOutdated))
+    {
         return Ok(());
     }
-    let (latest, _, removal) = find_latest(shard, partition, &state).await?;
-    let published = publish(shard, partition, &state, latest, removal).await?;
+    let Latest { snapshot, removal, .. } = found.unwrap_or_default();
+    if snapshot.start() >= start {
+        return Ok(());
+    }
+    let published = publish(shard, partition, &state, snapshot, removal).await?;
     // No snapshot lists the objects of a running upload yet.
     if !state.is_running.get() {
         delete_unused(shard, partition, &state, &published).await?;
@@ -190,15 +194,21 @@ pub(super) fn start_if_due(
     });
 }
 
-pub(super) fn truncation_epoch(shard: &Shard, id: TopicPartition) -> Option<LeaderEpoch> {
+fn truncation_epoch(shard: &Shard, id: TopicPartition) -> Option<LeaderEpoch> {
     Some(shard.view.image().links().partition(id)?.truncation?.epoch)
 }
 
 /// Whether a snapshot is from before a mirror was copied again. The new copy has the same leader
-/// epochs, but may lack records of the snapshot, and the tombstones for them.
-pub(super) fn is_discarded(shard: &Shard, id: TopicPartition, snapshot: &RemoteLog) -> bool {
+/// epochs, but may lack records of the snapshot, and the tombstones for them. A snapshot without
+/// segments is judged by `published`, the leader epoch of its checkpoint.
+pub(super) fn is_discarded(
+    shard: &Shard,
+    id: TopicPartition,
+    snapshot: &RemoteLog,
+    published: LeaderEpoch,
+) -> bool {
     let truncated = truncation_epoch(shard, id).filter(|_| !mutation::on(Bug::StandbySnapshotKept));
-    snapshot.tail().first().is_some_and(|it| Some(it.name.leader_epoch) < truncated)
+    Some(snapshot.tail().first().map_or(published, |it| it.name.leader_epoch)) < truncated
 }
 
 /// Whether the snapshot's records are a prefix of the log's.
@@ -227,29 +237,38 @@ fn is_overtaken(snapshot: &RemoteLog, partition: &Partition, state: &SnapshotPro
     snapshot.next() < removed.min(removable_below(&partition.log)).min(committed(partition))
 }
 
-/// Returns the current snapshot, its digest if it is complete and of a former leader, and its
-/// removal offset. Of an incomplete one, returns the part that a restore could use.
+/// The current snapshot in the store. Some of its objects may be missing.
+#[derive(Default)]
+struct Latest {
+    snapshot: Rc<RemoteLog>,
+    /// The digest of its checkpoint, if a former leader has written that.
+    digest: Option<u32>,
+    removal: Option<i64>,
+}
+
+/// Returns `None` if the partition has no checkpoint, or a corrupt one.
 async fn find_latest(
     shard: &Rc<Shard>,
     partition: &Partition,
     state: &SnapshotProgress,
-) -> Result<(Rc<RemoteLog>, Option<u32>, Option<i64>), TieringError> {
+) -> Result<Option<Latest>, TieringError> {
     if partition.has_resigned() {
         return Err(TieringError::NotLeader);
     }
     ownership::check(shard).await?;
     let own = state.latest.borrow().clone().filter(|_| state.is_own.get());
-    if let Some(own) = own {
-        return Ok((usable_part(shard, partition, &own).await?, None, state.removal.get()));
+    if let Some(snapshot) = own {
+        return Ok(Some(Latest { snapshot, digest: None, removal: state.removal.get() }));
     }
-    let (key, stored) = match shard.tiering.current_checkpoint(NAMESPACE, partition.id).await {
-        Ok(Some((key, checkpoint))) => (key, checkpoint),
-        Ok(None) | Err(ReadError::Corrupt(..)) => return Ok((Rc::default(), None, None)),
-        Err(error) => return Err(error.into()),
-    };
-    let usable = usable_part(shard, partition, &stored.log).await?;
-    let digest = (*usable == stored.log).then_some(key.digest);
-    Ok((usable, digest, stored.removal.filter(|_| has_removal_offsets(shard))))
+    match shard.tiering.current_checkpoint(NAMESPACE, partition.id).await {
+        Ok(stored) => Ok(stored.map(|(key, it)| Latest {
+            snapshot: Rc::new(it.log),
+            digest: Some(key.digest),
+            removal: it.removal.filter(|_| has_removal_offsets(shard)),
+        })),
+        Err(ReadError::Corrupt(..)) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
 }
 
 fn has_removal_offsets(shard: &Shard) -> bool {
@@ -279,10 +298,13 @@ async fn write(
 ) -> Result<(), TieringError> {
     let (id, log) = (partition.id, &partition.log);
     let turn = state.checkpoints.lock.acquire(1).await;
-    let (mut latest, digest, mut removal) = find_latest(shard, partition, state).await?;
+    let Latest { snapshot: stored, digest, mut removal } =
+        find_latest(shard, partition, state).await?.unwrap_or_default();
+    let mut latest = usable_part(shard, partition, &stored).await?;
+    let digest = digest.filter(|_| latest == stored);
     let start = log.log_start_offset().get();
     let is_complete = latest.next() >= committed(partition) && latest.start() >= start;
-    let is_discarded = is_discarded(shard, id, &latest);
+    let is_discarded = is_discarded(shard, id, &latest, partition.epoch());
     if committed(partition) == 0 && !is_discarded {
         state.latest.replace(Some(latest));
         return Ok(());
@@ -409,6 +431,9 @@ async fn publish(
     if snapshot.start() < start {
         Rc::make_mut(&mut snapshot).advance(0, start);
         state.is_swept.set(false);
+    } else if snapshot.tail().is_empty() {
+        // Without segments, nothing would show that a higher start is from another history.
+        snapshot = Rc::new(RemoteLog::empty(0, start));
     }
     if known.is_some_and(|known| known.tail().iter().any(|it| !snapshot.lists(&it.name))) {
         state.is_swept.set(false);

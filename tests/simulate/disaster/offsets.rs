@@ -38,6 +38,9 @@ struct Group {
     offset: i64,
     /// The records that its cluster had when it committed.
     history: History,
+    /// Its cluster has deleted the records below this offset. They return only if checkpoints are
+    /// missing, and the group need not read them.
+    deleted_below: i64,
 }
 
 struct Offsets {
@@ -147,7 +150,8 @@ impl Offsets {
             })
             .await;
             tracing::info!(group = index, topic, offset, "a group has committed");
-            self.groups.push(Group { topic, offset, history: self.histories[topic].clone() });
+            let history = self.histories[topic].clone();
+            self.groups.push(Group { topic, offset, history, deleted_below: 0 });
             self.committed.insert(index, offset);
         }
     }
@@ -169,6 +173,12 @@ impl Offsets {
                 }
                 let delete = async || admin.delete_records(topic, 0, Some(to)).await;
                 eventually(&world, "records are deleted", delete).await;
+                for index in self.committed.keys() {
+                    let group = &mut self.groups[*index];
+                    if group.topic == topic {
+                        group.deleted_below = group.deleted_below.max(to);
+                    }
+                }
             }
             2 | 3 => {
                 self.mark("restored offsets: uploads and snapshots stop or resume");
@@ -357,7 +367,8 @@ impl Offsets {
                 let is_unread = |(at, number): &(&i64, &u64)| {
                     **at >= group.offset || group.history.get(at).is_some_and(|it| it != *number)
                 };
-                let skipped = served.range(..offset).find(is_unread).map(|it| it.0);
+                let passed = group.deleted_below.min(offset)..offset;
+                let skipped = served.range(passed).find(is_unread).map(|it| it.0);
                 assert_eq!(skipped, None, "group {index} at {offset} skips a record of {topic}");
             }
         }

@@ -402,3 +402,47 @@ fn an_idle_partition_is_copied_again_once_checkpoints_have_removal_offsets() {
         assert!(it.has_stored(SECRET) && it.snapshot_objects().is_disjoint(&before));
     });
 }
+
+#[test]
+fn an_empty_snapshot_that_a_restore_has_missed_does_not_delete_the_new_records() {
+    for interval in ["-1", "2000"] {
+        run(async |it| {
+            it.compact().await;
+            it.delete_below(10).await;
+            it.world.sleep(QUIET).await;
+            it.start_empty_cluster().await;
+            let put_back = it.hide_if(|key| key.starts_with("snapshot-checkpoints/"));
+            it.restore_with(&RestoreOptions::default()).await.unwrap();
+            it.set_for_cluster(INTERVAL, "-1").await;
+            put_back();
+            for key in 0..5 {
+                it.put(key, Some(&[0; 8])).await;
+            }
+            it.delete_below(1).await;
+
+            it.stop(2).await;
+            // Broker 1 can no longer replace the snapshot.
+            it.objects.set_faults(ObjectFaults { fail: 100, ..ObjectFaults::default() });
+            it.set_for_cluster(INTERVAL, interval).await;
+            it.stop(1).await;
+            it.objects.set_faults(ObjectFaults::default());
+            assert_eq!(it.keys().await[0], (1..5).collect(), "{interval}");
+        });
+    }
+}
+
+#[test]
+fn a_deletion_of_records_keeps_the_segments_after_a_missing_one() {
+    run(async |it| {
+        it.put(KEY, Some(&[0; 8])).await;
+        it.world.sleep(QUIET).await;
+        let first = it.snapshot_objects();
+        it.put(OTHER_KEY, Some(&[0; 8])).await;
+        it.world.sleep(QUIET).await;
+        it.set_for_cluster(INTERVAL, "-1").await;
+        drop(it.hide_if(|key| first.contains(key)));
+        it.delete_below(1).await;
+        it.lose_and_restore().await;
+        assert_eq!(it.keys().await[0], [OTHER_KEY].into());
+    });
+}

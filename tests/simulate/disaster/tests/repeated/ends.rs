@@ -245,6 +245,9 @@ async fn restore_with_swapped_segments(it: &mut Schedule, directories: &[&str]) 
     it.write(10).await;
     it.take(Step::Wait).await;
     let first = keys(it);
+    // A changed setting causes a checkpoint, which lists the segments so far.
+    it.set(&[("retention.ms", "864000000")]).await;
+    it.take(Step::Wait).await;
     it.write(10).await;
     assert_eq!(it.consume_all("group").await[1].offset, 30);
     let options = RestoreOptions { from_cluster: it.cluster_id().await, ..options };
