@@ -276,7 +276,7 @@ impl Offsets {
         self.may_have_diverged = true;
     }
 
-    /// Removes the segments that were uploaded during one of the last steps, which may leave a hole.
+    /// Removes the segments of one of the last steps, which may leave a hole.
     fn hide_one_step(&mut self) {
         self.mark("restored offsets: one step's segments are missing until the next loss");
         let step = (self.listings.len() - 1).saturating_sub(self.draw(3)).max(1);

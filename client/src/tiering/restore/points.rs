@@ -95,8 +95,8 @@ impl StoredLog {
 }
 
 impl RestorePoint {
-    /// Like [`StoredLog::diverges_from`], for those of a tiered partition's `segments` that are from
-    /// before this restore, if later ones follow them.
+    /// Like [`StoredLog::diverges_from`], for those of a tiered partition's `segments` that are
+    /// from before this restore, if later ones follow them.
     pub(super) fn inner_divergence(&self, segments: &[RemoteSegment]) -> Option<i64> {
         let later = segments.iter().position(|it| it.name.leader_epoch.get() > self.epoch_max)?;
         StoredLog::new(&segments[..later], false).diverges_from(self)
