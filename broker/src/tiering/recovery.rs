@@ -232,11 +232,12 @@ async fn load_snapshot(
     epoch: LeaderEpoch,
 ) -> Result<Option<RemoteLog>, TieringError> {
     let id = log.partition();
-    // An interrupted load leaves a log that ends below its superseding offset.
+    // A load first sets the superseding offset beyond the snapshot's end, so a log that ends below
+    // that offset is incomplete.
     let is_whole = log.log_end_offset() > Offset::ZERO
         && log.log_end_offset() >= log.compaction_bounds().superseding;
     if is_whole && snapshot::Schedule::of(shard).is_none() {
-        // The snapshot may be of another history, as after a failback.
+        // The snapshot is not updated, and may have diverged from the log, as after a failback.
         return Ok(Some(RemoteLog::default()));
     }
     let Some((key, checkpoint)) =
@@ -257,7 +258,7 @@ async fn load_snapshot(
         segments.last().map_or((start, key.leader_epoch.get()), |it| (it.name.end, it.last_epoch));
     let is_newer = log.epoch_at(local_end - 1).is_some_and(|it| it.get() > last_epoch);
     if end <= local_end || is_newer {
-        // The deletion applies to the snapshot's history and to earlier ones.
+        // Apply the snapshot's start offset, unless a later leader wrote records below it.
         if log.epoch_at(start.min(local_end) - 1).is_some_and(|it| it.get() <= last_epoch) {
             trim(shard, log, start).await?;
         }

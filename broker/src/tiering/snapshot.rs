@@ -241,7 +241,7 @@ fn is_overtaken(snapshot: &RemoteLog, partition: &Partition, state: &SnapshotPro
 #[derive(Default)]
 struct Latest {
     snapshot: Rc<RemoteLog>,
-    /// The digest of its checkpoint, if a former leader has written that.
+    /// The digest in its checkpoint's key. `None` if this leader wrote the checkpoint.
     digest: Option<u32>,
     removal: Option<i64>,
 }
@@ -380,8 +380,8 @@ async fn write(
     delete_unused(shard, partition, state, &published).await
 }
 
-/// Uploads `offsets` and adds the segments to `snapshot`. If the log start passes the upload, both
-/// continue from there.
+/// Uploads `offsets` and adds the segments to `snapshot`. Skips the offsets that are deleted
+/// during the upload.
 async fn upload(
     shard: &Rc<Shard>,
     partition: &Partition,
@@ -418,8 +418,8 @@ async fn upload(
     Ok(())
 }
 
-/// Makes the part of `snapshot` from the log start on the current snapshot, and returns that part.
-/// The caller holds the lock of the checkpoints.
+/// Trims `snapshot` to the log start offset, writes its checkpoint, and returns the trimmed
+/// snapshot. The caller holds `state.checkpoints.lock`.
 async fn publish(
     shard: &Rc<Shard>,
     partition: &Partition,
@@ -432,7 +432,7 @@ async fn publish(
         Rc::make_mut(&mut snapshot).advance(0, start);
         state.is_swept.set(false);
     } else if snapshot.tail().is_empty() {
-        // Without segments, nothing would show that a higher start is from another history.
+        // A higher start offset may be from a diverged log, and a new leader would trim to it.
         snapshot = Rc::new(RemoteLog::empty(0, start));
     }
     if known.is_some_and(|known| known.tail().iter().any(|it| !snapshot.lists(&it.name))) {
@@ -446,8 +446,8 @@ async fn publish(
     Ok(snapshot)
 }
 
-/// Deletes the objects that the current `snapshot` does not need. The caller holds the lock of the
-/// checkpoints.
+/// Deletes the objects that the current `snapshot` does not need. The caller holds
+/// `state.checkpoints.lock`.
 async fn delete_unused(
     shard: &Rc<Shard>,
     partition: &Partition,
