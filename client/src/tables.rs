@@ -207,7 +207,8 @@ pub async fn describe(
             |error| matches!(error, ClientError::Rejected { code: ErrorCode::GroupIdNotFound, .. }),
             |group| group.members.is_empty(),
         );
-    let no_service = "no Iceberg service is active; start a broker with --iceberg, or see the log of the service";
+    let no_service = "no Iceberg service is active; start a broker with --object-storage and \
+                      --iceberg, or see the log of the service";
     let obstacle = report
         .store_problem
         .as_ref()

@@ -75,7 +75,8 @@ Examples:
     Unthrottle(UnthrottleArgs),
     /// Add a running coordinator to the quorum and wait until it is a voter.
     #[command(after_help = "\
-Start the new coordinator first, with --quorum listing the existing coordinators and itself.
+Start the new coordinator first, with --quorum listing the existing coordinators and itself. With TLS between nodes,
+it needs a coordinator's certificate. See docs/user/coordinators.md.
 
 Examples:
   corelog cluster add-coordinator 2@c2.example.com:9292")]

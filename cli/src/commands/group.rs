@@ -272,7 +272,7 @@ async fn alter(cluster: &Cluster, args: AlterArgs, out: &mut dyn Write) -> Resul
         out,
         args.json,
         &result,
-        &format!("changed {} settings of group {}", changes.len(), args.name),
+        &format!("changed {} of group {}", counted(changes.len(), "setting"), args.name),
     )?;
     match queue.filter(|topic| !topic.is_empty()) {
         Some(topic) => share::dead_letter_warning(&admin, &topic)

@@ -292,7 +292,9 @@ async fn promote(admin: &Admin, args: &PromoteArgs, out: &mut dyn Write) -> Resu
     let mut shown = std::collections::BTreeSet::new();
     let on_progress = |progress: PromotionProgress<'_>| match progress {
         PromotionProgress::ClientsMayMove => {
-            note!("producers that arrive at this cluster now wait; move the clients");
+            note!(
+                "producers that arrive at this cluster now wait; move the clients, consumers first"
+            );
         }
         PromotionProgress::Waiting(reason) => {
             // Once for each reason, whichever partition has it.

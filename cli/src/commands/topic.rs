@@ -413,7 +413,10 @@ async fn alter(cluster: &Cluster, args: AlterArgs, out: &mut dyn Write) -> Resul
     if !changes.is_empty() {
         let altered = admin.alter_configs(name, &changes).await;
         altered.map_err(|error| suggest_setting(error, changed_names(&changes), TOPIC_CONFIGS))?;
-        print_line(&mut text, &format!("changed {} settings of topic {name}", changes.len()))?;
+        print_line(
+            &mut text,
+            &format!("changed {} of topic {name}", counted(changes.len(), "setting")),
+        )?;
     }
     let mut moves = Vec::new();
     // Before new partitions, which then get the new replication factor at once.

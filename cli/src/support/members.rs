@@ -27,7 +27,7 @@ pub(crate) struct CertificatesArgs {
     /// certificate that is valid for every broker and coordinator.
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
-    /// Output directory. If it already contains a CA, that CA signs the new certificates.
+    /// Output directory. If it has the CA of an earlier run, that CA signs the new certificates.
     #[arg(long, value_name = "DIR", default_value = "members")]
     dir: PathBuf,
     /// Print one JSON object per line.
@@ -96,10 +96,10 @@ pub(crate) fn generate_certificates(
     let key = fs::read_to_string(&ca_key).map_err(failed(&ca_key))?;
     let key = KeyPair::from_pem(&key).map_err(certificate_error)?;
     // Node certificates take only the subject name from the CA certificate, so rebuilding that is
-    // enough.
+    // enough. Any other CA has another name or key, and fails the check below.
     let mut params = CertificateParams::new([]).map_err(certificate_error)?;
     params.distinguished_name.push(DnType::CommonName, "Corelog members");
-    let issuer = Issuer::new(params, key);
+    let (issuer, trusted) = (Issuer::new(params, key), fs::read(&ca).map_err(failed(&ca))?);
     for name in &args.names {
         let nodes = nodes(name)?;
         let mut hosts = vec![MEMBER.to_owned(), "localhost".to_owned()];
@@ -112,6 +112,13 @@ pub(crate) fn generate_certificates(
         params.not_after = date_time_ymd(2100, 1, 1);
         let key = new_key()?;
         let signed = params.signed_by(&key, &issuer).map_err(certificate_error)?;
+        InterBrokerTls::check_chain(&trusted, signed.pem().as_bytes()).map_err(|error| {
+            let what = format!(
+                "cannot sign with this CA and ca.key ({error}); use those that this command \
+                 created, or 'corelog cluster rotate' for a cluster from 'cluster init'"
+            );
+            CliError::Config { path: ca.clone(), what }
+        })?;
         let (at, key_at) =
             (args.dir.join(format!("{name}.pem")), args.dir.join(format!("{name}.key")));
         write_secret(&key_at, key.serialize_pem().as_bytes())?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-use crate::support::print::note;
+use crate::support::print::{counted, note};
 use crate::support::size::human_bytes;
 
 /// A one-line progress bar or spinner.
@@ -84,7 +84,8 @@ impl Progress {
         let seconds = took.as_secs_f64().max(0.001);
         let rate = |amount: u64| amount as f64 / seconds;
         note!(
-            "{verb} {records} records, {} in {seconds:.2} s ({:.0} records/s, {}/s)",
+            "{verb} {}, {} in {seconds:.2} s ({:.0} records/s, {}/s)",
+            counted(records as usize, "record"),
             human_bytes(bytes),
             rate(records),
             human_bytes(rate(bytes) as u64),

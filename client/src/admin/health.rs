@@ -346,10 +346,11 @@ impl ClusterHealth {
             if !is_up {
                 let since = down_for_ms.map_or(String::new(), |ms| format!(" for {} s", ms / 1000));
                 let message = format!("{name} at {address} is down{since}");
-                let remedy = if self.is_stale() {
-                    BRING_BACK.to_owned()
-                } else {
-                    format!("{BRING_BACK}; to remove it, run 'corelog cluster remove-coordinator'")
+                let remedy = match id {
+                    Some(id) if !self.is_stale() => format!(
+                        "{BRING_BACK}; to remove it, run 'corelog cluster remove-coordinator {id}'"
+                    ),
+                    _ => BRING_BACK.to_owned(),
                 };
                 self.add(Severity::Warning, "coordinator_down", message, &remedy);
             } else if !is_voter {

@@ -11,7 +11,7 @@ use ring::digest;
 use runtime::{Disk, World};
 use rustls::client::Resumption;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, UnixTime};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{ClientConfig, RootCertStore, ServerConfig, SupportedCipherSuite};
 use webpki::{BorrowedCertRevocationList, CertRevocationList};
@@ -389,6 +389,19 @@ impl InterBrokerTls {
             trust: Trust { name: Some(MEMBER), ..trust },
             nodes: AllowedNodes::of(certificates(chain)?.first()),
         })
+    }
+
+    /// Checks that a node that trusts `authority` now accepts `chain`. Both are in PEM.
+    ///
+    /// # Errors
+    /// Fails with a one-line message if an input cannot be parsed or the chain is not accepted.
+    pub fn check_chain(authority: &[u8], chain: &[u8]) -> Result<(), String> {
+        let verifier =
+            WebPkiClientVerifier::builder_with_provider(Arc::new(roots(authority)?), provider());
+        let (verifier, chain) =
+            (verifier.build().map_err(|error| error.to_string())?, certificates(chain)?);
+        let verified = verifier.verify_client_cert(&chain[0], &chain[1..], UnixTime::now());
+        verified.map(drop).map_err(|error| error.to_string())
     }
 }
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Slow: a cluster from `cluster init` has a console and a registry, and gains a host.
+# Slow: a cluster from `cluster init` has a console and a registry, and gains a host and a coordinator.
 . "$(dirname "$0")/../common.sh"
 unset CORELOG_BOOTSTRAP
 net=127.9.$((base / 50 % 250))
@@ -37,3 +37,15 @@ expect 0 '^true$' json '.brokers[3].replicas > 0' cluster describe
 ! grep WARN n4.log | grep -i setting || fail "the new node warns about its settings"
 eventually 0 '"error_code":401' api topics
 eventually 0 orders-value api subjects -u shop:secret
+
+# Node 4 becomes a coordinator, as in docs/user/coordinators.md, and keeps the quorum without node 1.
+sed -i "/^quorum/s/\"\$/,4@$net.4:9292\"/" cluster/node-4/server.toml
+expect 0 issued corelog cluster rotate certificates
+kill "${pids[3]}"; wait "${pids[3]}"; rm n4.out
+node 4; ready n4 || fail "node 4 did not start as a coordinator"
+expect 0 'is now a voter' corelog cluster add-coordinator "4@$net.4:9292"
+kill -9 "${pids[0]}"
+eventually 1 "remove-coordinator 1'" corelog cluster health
+eventually 0 'has left' corelog cluster remove-coordinator 1
+kill -9 "${pids[1]}"
+eventually 0 created corelog topic create after -r 2

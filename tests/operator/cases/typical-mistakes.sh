@@ -4,6 +4,14 @@
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -subj /CN=ca -keyout ca.key -out ca.pem 2>/dev/null
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -subj /CN=broker -CA ca.pem -CAkey ca.key \
     -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=critical,CA:FALSE -keyout server.key -out server.pem 2>/dev/null
+# The command signs only with a CA of its own, and with that CA's key.
+expect 1 'ca.pem: cannot sign with this CA' corelog cluster certificates --dir . broker-1
+expect 0 'for broker-1' corelog cluster certificates broker-1
+expect 0 'for broker-2' corelog cluster certificates broker-2
+expect 0 OK openssl verify -CAfile members/ca.pem members/broker-2.pem
+cp ca.key members
+expect 1 'ca.pem: cannot sign with this CA' corelog cluster certificates broker-3
+[ ! -e broker-1.pem ] && [ ! -e members/broker-3.pem ] || fail "an unusable certificate was written"
 echo secret > password
 tls=127.0.0.1:$((base+13)) admin=127.0.0.1:$((base+12))
 cat > dev.toml <<END

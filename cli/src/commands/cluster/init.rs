@@ -87,6 +87,7 @@ pub(crate) struct AddHostArgs {
 #[command(after_help = "\
 After each step, copy the node-N directories to their hosts and restart one node at a time. To replace the CAs, run
 add-ca, certificates and remove-ca in that order. See docs/user/runbooks/rotate-certificates.md.
+Nodes 1 to 3 get a coordinator's certificate, and so does a node whose server.toml has it in 'quorum'.
 
 Examples:
   corelog cluster rotate certificates")]
@@ -132,7 +133,6 @@ pub(super) fn init(args: &InitArgs, out: &mut dyn Write) -> Result<(), CliError>
     }
     let files = ClusterFiles::create(&args.out, &args.hosts)?;
     files.add_ca()?;
-    let expires = files.issue(args.common.days)?;
     let password = security::base64::encode(&security::scram::random::<24>());
     // Only one node creates the first user, so that the nodes do not overwrite each other.
     for dir in [files.admin_dir(), files.node_dir(1)] {
@@ -146,6 +146,7 @@ pub(super) fn init(args: &InitArgs, out: &mut dyn Write) -> Result<(), CliError>
             args.server_toml(id, host).as_bytes(),
         )?;
     }
+    let expires = files.issue(args.common.days)?;
     let bootstrap = args.hosts.iter().map(|host| args.address(host, CLIENT_PORT));
     let bootstrap = bootstrap.collect::<Vec<_>>().join(",");
     let [console, registry] = [CONSOLE_PORT, REGISTRY_PORT]

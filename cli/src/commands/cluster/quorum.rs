@@ -7,7 +7,7 @@ use client::{Admin, Cluster, QuorumMember};
 use serde_json::json;
 
 use crate::support::error::CliError;
-use crate::support::print::print_result;
+use crate::support::print::{note, print_result};
 
 /// How long to wait for a quorum change, including a new coordinator's replication of the metadata
 /// log.
@@ -44,10 +44,15 @@ pub(crate) async fn add(
 ) -> Result<(), CliError> {
     let admin = Admin::new(cluster);
     admin.add_coordinator(member.id, (&member.host, member.port)).await?;
+    note!(
+        "waiting up to {} s for coordinator {} to connect and copy the metadata",
+        TIMEOUT.as_secs(),
+        member.id
+    );
     let votes = |quorum: &[QuorumMember]| quorum.iter().any(|it| it.id == member.id && it.is_voter);
     if !wait_for_quorum(cluster, &admin, votes).await? {
         return Err(CliError::Unfinished(format!(
-            "coordinator {} is not a voter yet; check that it is running at {}:{}",
+            "coordinator {} is not a voter yet; check that it is running at {}:{}, and see its log",
             member.id, member.host, member.port
         )));
     }

@@ -54,7 +54,7 @@ fn losses(topic: &MirrorStatus) -> Vec<String> {
         match it.lag.lag_records.zip(it.source_end_offset) {
             _ if it.state != PartitionState::Promoted => {}
             Some((0, _)) => {}
-            Some((count, end)) => add(format!("lost the source's {}", offsets(end - count, end))),
+            Some((count, end)) => add(format!("lacks the source's {}", offsets(end - count, end))),
             None => add("what it lacks of the source's records is unknown".to_owned()),
         }
         for (producer, first) in &it.aborted_transactions {

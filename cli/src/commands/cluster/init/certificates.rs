@@ -8,6 +8,7 @@ use std::fs;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use coordinator::Quorum;
 use jiff::civil::Date;
 use jiff::tz::Offset;
 use jiff::{SignedDuration, Timestamp};
@@ -141,9 +142,12 @@ impl ClusterFiles {
 
     fn issue_from(&self, first_id: usize, days: u16) -> Result<String, CliError> {
         let (members, clients) = (self.issuer(MEMBERS_CA)?, self.issuer(CLIENTS_CA)?);
-        for (id, host) in (1..).zip(&self.hosts).skip(first_id - 1) {
+        // An unreadable file must fail the command before any certificate is replaced.
+        let nodes = (1..).zip(&self.hosts).skip(first_id - 1);
+        let nodes = nodes.map(|(id, host)| Ok((id, host, self.is_coordinator(id)?)));
+        for (id, host, is_coordinator) in nodes.collect::<Result<Vec<_>, CliError>>()? {
             let mut names = vec![MEMBER.to_owned(), Node::Broker(id as i32).dns_name()];
-            names.extend((id <= QUORUM_SIZE).then(|| Node::Coordinator(id as u32).dns_name()));
+            names.extend(is_coordinator.then(|| Node::Coordinator(id as u32).dns_name()));
             for (file, names, issuer) in
                 [("member", names, &members), ("server", vec![host.clone()], &clients)]
             {
@@ -164,6 +168,22 @@ impl ClusterFiles {
             fs::remove_file(&path).map_err(|error| CliError::File { path, error })?;
         }
         Ok(date_in(days).to_string())
+    }
+
+    /// Whether the node is one of the first coordinators, or the operator has made it one since.
+    fn is_coordinator(&self, id: usize) -> Result<bool, CliError> {
+        if id <= QUORUM_SIZE {
+            return Ok(true);
+        }
+        let path = self.node_dir(id).join("server.toml");
+        let invalid = |what: String| CliError::Config { path: path.clone(), what };
+        let file = read(&path)?.parse::<toml::Table>();
+        let file = file.map_err(|error| invalid(error.message().to_owned()))?;
+        let Some(quorum) = file.get("quorum").and_then(toml::Value::as_str) else {
+            return Ok(false);
+        };
+        let quorum = Quorum::parse(quorum).map_err(|error| invalid(error.to_string()))?;
+        Ok(quorum.address(id as u32).is_some())
     }
 
     fn issuer(&self, name: &str) -> Result<Issuer<'static, KeyPair>, CliError> {
