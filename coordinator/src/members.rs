@@ -62,7 +62,7 @@ pub(crate) enum Step {
     TransferLeadership(u64),
 }
 
-/// Pending requests for membership changes.
+/// Pending requests for membership changes. An operator's requests end with the leadership.
 #[derive(Debug, Default)]
 pub(crate) struct QuorumRequests {
     /// Coordinators that have sent an Identify request with a disk ID or address unknown to the
@@ -153,18 +153,20 @@ impl Members {
     }
 
     /// The disks that belong to coordinator `id`.
-    fn disks_of(&self, id: u32) -> impl Iterator<Item = u64> {
+    pub(crate) fn disks_of(&self, id: u32) -> impl Iterator<Item = u64> {
         self.known.iter().filter(move |(_, member)| member.id == id).map(|(disk, _)| *disk)
     }
 }
 
 /// The next step towards the requested membership, if one is possible. `progress` is the leader's
-/// replication progress, and `is_alive` reports whether a disk was recently in contact.
+/// replication progress, `is_alive` reports whether a disk was recently in contact, and `is_at`
+/// whether the leader has reached a disk at an address.
 pub(crate) fn next_step(
     members: &Members,
     requests: &QuorumRequests,
     (leader, commit, progress): (u64, u64, &[Progress]),
     is_alive: impl Fn(u64) -> bool,
+    is_at: impl Fn(u64, &str) -> bool,
 ) -> Option<Step> {
     let matched = |disk: u64| progress.iter().find(|it| it.disk == disk).map_or(0, |it| it.matched);
     let removal_step = |disk: u64| {
@@ -195,7 +197,10 @@ pub(crate) fn next_step(
             None => return Some(Step::Change(MembershipChange::Promote { disk })),
         }
     }
-    requests.applicants.iter().find_map(|(disk, member)| {
+    // A voter with a wrong address would count as up, although the next leader cannot reach it.
+    let is_reachable =
+        |(disk, it): &(&u64, &Member)| **disk == leader || is_at(**disk, &it.address);
+    requests.applicants.iter().filter(is_reachable).find_map(|(disk, member)| {
         if let Some(known) = members.known.get(disk) {
             let moved = known != member && members.voters.contains(disk);
             let (disk, member) = (*disk, member.clone());

@@ -299,6 +299,13 @@ impl Node {
                 );
             }
         }
+        if !self.consensus.borrow().is_leader() {
+            // An operator can request the opposite from the next controller. If this node led
+            // again with its old requests, it would undo that change.
+            let mut requests = self.requests.borrow_mut();
+            requests.invited.clear();
+            requests.leaving.clear();
+        }
         if self.consensus.borrow_mut().take_snapshot_wanted() || self.is_snapshot_due() {
             self.begin_snapshot();
         }
@@ -451,7 +458,8 @@ impl Node {
             let (own, address) = (consensus.disk(), self.links.me.address.clone());
             requests.applicants.insert(own, Member { id: self.links.me.id, address });
             let leader = (consensus.disk(), consensus.commit(), &progress[..]);
-            next_step(&state.members, &requests, leader, |disk| self.is_alive(disk))
+            let is_at = |disk, at: &str| self.links.peer_info(at).is_some_and(|it| it.disk == disk);
+            next_step(&state.members, &requests, leader, |disk| self.is_alive(disk), is_at)
         };
         match step {
             Some(Step::Change(change)) => {
@@ -522,7 +530,8 @@ impl Node {
     /// Requests the removal of a coordinator from the quorum.
     pub(crate) fn request_removal(&self, id: u32) -> Result<(), String> {
         let state = self.state.borrow();
-        let members = &state.members;
+        let (members, mut requests) = (&state.members, self.requests.borrow_mut());
+        requests.invited.remove(&id);
         if !members.known.values().any(|member| member.id == id) {
             // Already removed, or never part of the quorum.
             return Ok(());
@@ -530,8 +539,6 @@ impl Node {
         if members.known.values().all(|member| member.id == id) {
             return Err("the last coordinator cannot be removed".to_owned());
         }
-        let mut requests = self.requests.borrow_mut();
-        requests.invited.remove(&id);
         requests.leaving.insert(id);
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! Describes and changes the quorum of coordinators that replicates the metadata log.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use client::ClientError;
 use inspect::cluster::CoordinatorStatus;
@@ -9,6 +10,10 @@ use protocol::ErrorCode;
 use runtime::ShardId;
 
 use crate::shard::Shard;
+
+/// How long a membership change waits for a controller.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The state of the quorum as reported by the controller.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -98,7 +103,8 @@ pub(crate) enum Change {
     Leave(u32),
 }
 
-/// Starts a membership change, which may still be in progress on return.
+/// Starts a membership change, which may still be in progress on return. Retries for a few seconds
+/// while the controller changes, as it does when the controller itself is to be removed.
 ///
 /// # Errors
 /// Fails if `cluster_id` names another cluster, or the controller rejects the change or does not
@@ -119,12 +125,20 @@ pub(crate) async fn change(
         let link = target_shard
             .link()
             .ok_or_else(|| not_controller("the broker is starting".to_owned()))?;
-        link.change_quorum(&change).await.map(drop).map_err(|error| match error {
-            ClientError::Rejected { code, message } => {
-                CommandError { code, message: message.unwrap_or_default() }
+        let deadline = target_shard.world.now() + CHANGE_TIMEOUT;
+        loop {
+            let error = match link.change_quorum(&change).await {
+                Ok(_) => return Ok(()),
+                Err(ClientError::Rejected { code, message }) => {
+                    CommandError { code, message: message.unwrap_or_default() }
+                }
+                Err(error) => not_controller(error.to_string()),
+            };
+            if error.code != ErrorCode::NotController || target_shard.world.now() >= deadline {
+                return Err(error);
             }
-            error => not_controller(error.to_string()),
-        })
+            target_shard.world.sleep(RETRY_BACKOFF).await;
+        }
     });
     call.await.map_err(|gone| not_controller(gone.to_string()))?
 }

@@ -97,7 +97,8 @@ Examples:
     Finalize(FinalizeArgs),
     /// Write the configuration files and certificates of a secure cluster.
     Init(init::InitArgs),
-    /// Write the files of one more broker for a cluster from 'cluster init'.
+    /// Write the files of one more broker, or of a node's new host, for a cluster from 'cluster
+    /// init'.
     AddHost(init::AddHostArgs),
     /// Renew the certificates or replace the CAs that 'cluster init' wrote.
     Rotate(init::RotateArgs),

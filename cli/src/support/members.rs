@@ -59,8 +59,14 @@ pub(crate) fn load(
 
 /// Parses a certificate name into node ids. Returns an empty list for a free-form name.
 fn nodes(name: &str) -> Result<Vec<Node>, CliError> {
+    if name == "ca" || name.contains('/') {
+        return Err(CliError::Usage(format!("{name:?} cannot be a node's name")));
+    }
+    // A mistyped id must not give a certificate that is valid for every node.
+    let has_role = ["broker", "coordinator"].iter().any(|it| name.to_lowercase().starts_with(it));
+    let names_ids = name.contains('+') || has_role && name.contains(|it: char| it.is_ascii_digit());
     match name.split('+').map(str::parse).collect() {
-        Err(_) if !name.contains('+') => Ok(Vec::new()),
+        Err(_) if !names_ids => Ok(Vec::new()),
         nodes => nodes.map_err(CliError::Usage),
     }
 }

@@ -95,6 +95,8 @@ impl Settings {
             self.oauth_parameters = Some(args.oauth_parameter).filter(|it| !it.is_empty());
             self.user_password_file = args.user_password_file.filter(|_| args.user.is_some());
             (self.user, self.token_file) = (args.user, args.token_file);
+        } else if self.user.is_some() {
+            self.user_password_file = args.user_password_file.or(self.user_password_file);
         }
         if args.certificate.is_some() {
             (self.certificate, self.certificate_key) = (args.certificate, args.key);

@@ -36,7 +36,7 @@ fn next(
     let known = all.map(|disk| (disk, member(id(disk)))).collect();
     let members = Members { voters, learners, known };
     let leader = (disk("1a"), 9, &progress[..]);
-    next_step(&members, requests, leader, |it| !disks(dead).contains(&it))
+    next_step(&members, requests, leader, |it| !disks(dead).contains(&it), |_, at| at != "wrong:1")
 }
 
 #[test]
@@ -62,6 +62,10 @@ fn next_step_matches_the_table() {
     let moved = |name: &str| {
         Some(Step::Change(MembershipChange::Move { disk: disk(name), member: elsewhere(name) }))
     };
+    let unreachable = |mut requests: QuorumRequests| {
+        requests.applicants.values_mut().for_each(|it| it.address = "wrong:1".to_owned());
+        requests
+    };
     let three = "1a 2a 3a";
     // Voters, learners, unresponsive, lagging │ requests │ next step
     let cases = [
@@ -86,6 +90,10 @@ fn next_step_matches_the_table() {
         // Address changes.
         ((three, "", "", ""), moves("2a"), moved("2a")),
         ((three, "", "", ""), applies("2a"), None),
+        // No address is committed before the leader has reached it.
+        ((three, "", "", ""), unreachable(moves("2a")), None),
+        ((three, "", "", ""), unreachable(invited("4a")), None),
+        ((three, "", "3a", ""), unreachable(applies("3b")), None),
         // Removal.
         ((three, "", "", ""), leaving(2), remove("2a")),
         ((three, "", "", "2a"), leaving(1), Some(Step::TransferLeadership(disk("3a")))),

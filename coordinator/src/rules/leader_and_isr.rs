@@ -118,6 +118,27 @@ impl Draft<'_> {
             .find(|it| self.replica_state(*it, id) == BrokerState::Serving && !is_partial(it))
     }
 
+    /// Moves a replica with an empty disk behind the others if its partition may need an unclean
+    /// election, which takes the first active replica and makes the others truncate to its log.
+    pub(super) fn rank_empty_replica_last(&mut self, broker: BrokerId, id: TopicPartition) {
+        let may_need_election = |partition: &super::Partition| {
+            let is_out_of_sync = |it: &BrokerId| {
+                *it != broker && !partition.in_sync.contains(it) && !partition.eligible.contains(it)
+            };
+            partition.leader.is_none()
+                && !metadata::recovery::awaits_log_ends(partition)
+                && partition.replicas.iter().any(is_out_of_sync)
+        };
+        let topic = self.image.topic(id.topic);
+        if let Some(topic) =
+            topic.filter(|it| it.partition(id.index).is_some_and(may_need_election))
+        {
+            self.update_partition(self.policy_for(id, topic), |record| {
+                record.replicas.sort_by_key(|it| (record.adding.contains(it), *it == broker));
+            });
+        }
+    }
+
     /// Applies `change` to a partition, recomputes its leader and ISR, and adds a record if
     /// anything changed.
     pub(super) fn update_partition(

@@ -69,10 +69,18 @@ impl Connection {
             }
             node.record_contact(identity.disk);
             if known.as_ref() != Some(&member) {
-                // Connect to a moved coordinator's new address before the address change is
-                // committed.
-                if known.is_some() {
+                // The controller commits an address only after it has connected to it.
+                let is_member = node.state.borrow().members.disks_of(member.id).next().is_some();
+                if is_member || node.requests.borrow().invited.contains(&member.id) {
                     node.links.maintain(&member.address);
+                    if let Some(error) = node.links.connect_error(&member.address) {
+                        tracing::warn!(
+                            coordinator = member.id,
+                            address = member.address,
+                            error,
+                            "cannot connect to the address in a coordinator's own quorum list"
+                        );
+                    }
                 }
                 node.requests.borrow_mut().applicants.insert(identity.disk, member);
             }
@@ -101,6 +109,10 @@ impl Connection {
         if let Some(id) = request.remove {
             node.request_removal(id)
                 .map_err(|why| RequestError::Rejected(ErrorCode::InvalidRequest, why))?;
+            if id == self.server.me.id {
+                // This node only transfers the leadership. The sender must ask its successor.
+                return Err(self.server.not_controller());
+            }
         }
         let (consensus, state) = (node.consensus.borrow(), node.state.borrow());
         let progress: BTreeMap<u64, _> =

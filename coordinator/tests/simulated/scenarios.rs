@@ -283,10 +283,7 @@ fn voters_are_added_and_removed_one_at_a_time() {
         // Even the leader can be removed.
         let first = leader(&members);
         let left: Vec<u32> = (1..=4).filter(|id| *id != first).collect();
-        // The request is lost when the controller changes, so repeat it until it takes effect.
-        while client.quorum(QuorumRequest { add: None, remove: Some(first) }).await.len() > 3 {
-            world.sleep(Duration::from_millis(100)).await;
-        }
+        client.quorum(QuorumRequest { add: None, remove: Some(first) }).await;
         until_voters(&mut client, &left).await;
         quorum.kill(first);
         let last = left.iter().copied().find(|id| *id != 4).unwrap();

@@ -21,8 +21,8 @@ use runtime::sim::{DiskFaults, Latency, LinkFaults, Sim};
 use runtime::{TaskClass, World};
 
 use crate::broker::ControllerClient;
-use crate::quorum::{Quorum, machine, run_scenario};
-use crate::scenarios::feature;
+use crate::quorum::{Quorum, address, machine, run_scenario};
+use crate::scenarios::{feature, leader, until_voters};
 
 /// Number of faults per schedule.
 const FAULTS_PER_SCHEDULE: usize = 25;
@@ -226,6 +226,34 @@ impl FaultInjector {
         assert_eq!(reply, Reply::CreatedAcls(vec![Ok(()); count]));
     }
 
+    /// Adds a coordinator and removes it, with elections after each. No later controller may undo
+    /// either change.
+    async fn add_and_remove_coordinator(&mut self) {
+        let id = self.count + 1;
+        self.mark("a coordinator joins and leaves", id);
+        let mut client = ControllerClient::new(&self.world, id);
+        until_voters(&mut client, &Vec::from_iter(1..id)).await;
+        Quorum::new(&self.quorum.sim, id).start(id);
+        let member = format!("{id}@{}", address(id));
+        let add = QuorumRequest { add: Some(&member), remove: None };
+        let remove = QuorumRequest { add: None, remove: Some(id) };
+        for (request, last) in [(add, id), (remove, id - 1), (add, id)] {
+            let expected = Vec::from_iter(1..=last);
+            client.quorum(request).await;
+            let mut members = until_voters(&mut client, &expected).await;
+            for _ in 0..=self.rng.roll(4) {
+                // An isolated leader keeps its requests in memory, unlike a restarted one.
+                let old = leader(&members);
+                self.quorum.isolate(old, true);
+                self.world.sleep(Duration::from_secs(3)).await;
+                self.quorum.isolate(old, false);
+                self.world.sleep(Duration::from_secs(2)).await;
+                members = client.quorum(QuorumRequest::default()).await;
+                assert_eq!(members.len(), expected.len(), "after {request:?}: {members:?}");
+            }
+        }
+    }
+
     /// Loses or damages one disk. First waits for all nodes to catch up, so that no data exists
     /// only on that disk.
     async fn lose(&mut self, id: u32, seed: u64) {
@@ -299,6 +327,9 @@ async fn run(sim: Sim, world: World, seen: Rc<RefCell<Observations>>) {
     if sim.seed() % 8 == 3 {
         injector.commit_on_slow_links().await;
     }
+    if sim.seed() % 4 == 1 {
+        injector.add_and_remove_coordinator().await;
+    }
     let mut client = ControllerClient::new(&world, count);
     let healed = world.timeout(PROGRESS, client.decide(feature("end", 1))).await;
     assert!(healed.is_ok(), "no command was committed {PROGRESS:?} after everything was healed");
@@ -370,7 +401,7 @@ fn committed_records_survive_any_schedule() {
             acknowledged > 50 * seeds.len() && terms > 2 * seeds.len(),
             "{acknowledged} {terms}"
         );
-        assert!(marks.len() == 10 && marks.values().all(|times| *times > 5), "{marks:?}");
+        assert!(marks.len() == 11 && marks.values().all(|times| *times > 5), "{marks:?}");
     }
 }
 

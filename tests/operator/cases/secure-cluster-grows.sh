@@ -28,7 +28,12 @@ system_cas() { env -u CORELOG_PROFILE "$@" "$bin" topic list --tls -b $net.1:909
 expect 1 certificate system_cas
 expect 0 orders system_cas SSL_CERT_FILE=cluster/admin/ca.pem
 
+expect 1 'uthentication' corelog topic list --user-password-file password
 expect 1 'listed twice' corelog cluster add-host $net.2
+mv cluster/ca/members.key offline.key
+expect 1 members.key corelog cluster add-host $net.4
+[ ! -e cluster/node-4 ] || fail "a failed add-host left another node's keys"
+mv offline.key cluster/ca/members.key
 expect 0 node-4 corelog cluster add-host $net.4
 node 4; ready n4 || fail "the new node did not start"
 eventually 0 'broker 4 holds no replicas' corelog cluster health
@@ -49,3 +54,10 @@ eventually 1 "remove-coordinator 1'" corelog cluster health
 eventually 0 'has left' corelog cluster remove-coordinator 1
 kill -9 "${pids[1]}"
 eventually 0 created corelog topic create after -r 2
+
+# A node whose directory is deleted is retired, and its host can be used again.
+rm -r cluster/node-2
+expect 0 node-5 corelog cluster add-host $net.2
+expect 1 'has no node 2' corelog cluster add-host $net.9 --replace 2
+expect 0 'added new CAs' corelog cluster rotate add-ca
+expect 1 'new CAs are being added' corelog cluster add-host $net.9 --replace 1

@@ -9,9 +9,11 @@ expect 1 'ca.pem: cannot sign with this CA' corelog cluster certificates --dir .
 expect 0 'for broker-1' corelog cluster certificates broker-1
 expect 0 'for broker-2' corelog cluster certificates broker-2
 expect 0 OK openssl verify -CAfile members/ca.pem members/broker-2.pem
+expect 1 "cannot be a node's name" corelog cluster certificates ca
+expect 1 'broker-' corelog cluster certificates broker4
 cp ca.key members
 expect 1 'ca.pem: cannot sign with this CA' corelog cluster certificates broker-3
-[ ! -e broker-1.pem ] && [ ! -e members/broker-3.pem ] || fail "an unusable certificate was written"
+! ls broker-1.pem members/broker{-3,4}.pem 2>/dev/null | grep . || fail "an unusable certificate was written"
 echo secret > password
 tls=127.0.0.1:$((base+13)) admin=127.0.0.1:$((base+12))
 cat > dev.toml <<END

@@ -63,18 +63,22 @@ pub(crate) struct InitArgs {
 /// Arguments of `corelog cluster add-host`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The new node gets the next id, and the settings and files of node 2, including your changes to them.
-It is no coordinator, so it needs none of the settings under [defaults].
-See docs/user/runbooks/add-broker.md.
+The new node gets the next id, and the settings and files of node 2, including your changes to them in --dir.
+If you have deleted that node's directory, the next one is used. The new node is no coordinator.
+See docs/user/runbooks/add-broker.md and replace-host.md.
 
 Examples:
-  corelog cluster add-host h4.example.com")]
+  corelog cluster add-host h4.example.com
+  corelog cluster add-host h5.example.com --replace 2    node 2 moves to this host")]
 pub(crate) struct AddHostArgs {
     /// The host name or IP address by which clients and the other nodes reach the node.
     host: String,
     /// The node's rack. Required if the other nodes have one.
     #[arg(long, value_name = "NAME")]
     rack: Option<String>,
+    /// Move node N to the host instead of adding a node. Changes its address in all files.
+    #[arg(long, value_name = "N", conflicts_with = "rack")]
+    replace: Option<usize>,
     /// The directory that 'corelog cluster init' created.
     #[arg(long, value_name = "DIR", default_value = "cluster")]
     dir: PathBuf,
@@ -87,7 +91,7 @@ pub(crate) struct AddHostArgs {
 #[command(after_help = "\
 After each step, copy the node-N directories to their hosts and restart one node at a time. To replace the CAs, run
 add-ca, certificates and remove-ca in that order. See docs/user/runbooks/rotate-certificates.md.
-Nodes 1 to 3 get a coordinator's certificate, and so does a node whose server.toml has it in 'quorum'.
+A node gets a coordinator's certificate if the 'quorum' in its server.toml lists it.
 
 Examples:
   corelog cluster rotate certificates")]
@@ -194,24 +198,32 @@ pub(super) fn init(args: &InitArgs, out: &mut dyn Write) -> Result<(), CliError>
 }
 
 pub(super) fn add_host(args: &AddHostArgs, out: &mut dyn Write) -> Result<(), CliError> {
-    // The new node copies the files of node 2, because those of node 1 also create the first users.
-    const TEMPLATE: usize = 2;
     let (mut files, host) = (ClusterFiles::open(&args.dir)?, &args.host);
-    let hosts = [&files.hosts[..], std::slice::from_ref(host)].concat();
-    check_hosts(&hosts).map_err(CliError::Usage)?;
-    let (id, path) = (hosts.len(), files.node_dir(TEMPLATE).join("server.toml"));
-    let config = args
-        .derive_config(&certificates::read(&path)?, TEMPLATE, hosts)
-        .map_err(|what| CliError::Config { path, what })?;
-    let dir = files.add_host(host, TEMPLATE, &config, args.common.days)?.display().to_string();
+    let others = files.nodes().filter(|(id, _)| Some(*id) != args.replace).map(|it| it.1);
+    check_hosts(&Vec::from_iter(others.chain([host]).cloned())).map_err(CliError::Usage)?;
+    let (id, dir, next) = if let Some(id) = args.replace {
+        let dir = files.replace_host(id, host, args.common.days)?;
+        (id, dir, "wait for its replicas: corelog cluster health --wait 6h")
+    } else {
+        // The files of node 1 also create the first users, so it is no template.
+        let template = files.nodes().map(|it| it.0).find(|id| *id > 1);
+        let template = template.expect("there are at least two other nodes");
+        let hosts = [&files.hosts[..], std::slice::from_ref(host)].concat();
+        let (id, path) = (hosts.len(), files.node_dir(template).join("server.toml"));
+        let config = args
+            .derive_config(&certificates::read(&path)?, template, hosts)
+            .map_err(|what| CliError::Config { path, what })?;
+        let dir = files.add_host(host, template, &config, args.common.days)?;
+        (id, dir, "see how it gets partitions: corelog cluster balancer status")
+    };
+    let dir = dir.display().to_string();
     let start = match host.parse::<IpAddr>() {
         Ok(ip) if ip.is_loopback() => {
             format!("start it with: corelog server --config {dir}/server.toml")
         }
         _ => format!("copy its files to /etc/corelog on {host}, and start corelog-server there"),
     };
-    let text =
-        format!("{dir}: {start}\nthen see how it gets partitions: corelog cluster balancer status");
+    let text = format!("{dir}: {start}\nthen {next}");
     print_result(out, args.common.json, &json!({ "id": id, "host": host, "dir": dir }), &text)
 }
 

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::time::Duration;
 
-use client::{Admin, Cluster, QuorumMember};
+use client::{Admin, ClientError, Cluster, QuorumMember};
 use serde_json::json;
 
 use crate::support::error::CliError;
@@ -13,6 +13,8 @@ use crate::support::print::{note, print_result};
 /// log.
 const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How often the request is repeated, because a new controller does not have it.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The id and address of a coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,16 +45,17 @@ pub(crate) async fn add(
     out: &mut dyn Write,
 ) -> Result<(), CliError> {
     let admin = Admin::new(cluster);
-    admin.add_coordinator(member.id, (&member.host, member.port)).await?;
+    let request = async || admin.add_coordinator(member.id, (&member.host, member.port)).await;
+    request().await?;
     note!(
         "waiting up to {} s for coordinator {} to connect and copy the metadata",
         TIMEOUT.as_secs(),
         member.id
     );
     let votes = |quorum: &[QuorumMember]| quorum.iter().any(|it| it.id == member.id && it.is_voter);
-    if !wait_for_quorum(cluster, &admin, votes).await? {
+    if !wait_for_quorum(cluster, &admin, request, votes).await? {
         return Err(CliError::Unfinished(format!(
-            "coordinator {} is not a voter yet; check that it is running at {}:{}, and see its log",
+            "coordinator {} is not a voter yet; check that it is running at {}:{}, and see its log and the controller's",
             member.id, member.host, member.port
         )));
     }
@@ -72,8 +75,10 @@ pub(crate) async fn remove(
     out: &mut dyn Write,
 ) -> Result<(), CliError> {
     let admin = Admin::new(cluster);
-    admin.remove_coordinator(id).await?;
-    if !wait_for_quorum(cluster, &admin, |quorum| quorum.iter().all(|it| it.id != id)).await? {
+    let request = async || admin.remove_coordinator(id).await;
+    request().await?;
+    let has_left = |quorum: &[QuorumMember]| quorum.iter().all(|it| it.id != id);
+    if !wait_for_quorum(cluster, &admin, request, has_left).await? {
         return Err(CliError::Unfinished(format!("coordinator {id} still belongs to the quorum")));
     }
     print_result(
@@ -84,14 +89,15 @@ pub(crate) async fn remove(
     )
 }
 
-/// Polls the quorum until `condition` holds. Returns `false` on timeout.
+/// Polls the quorum and repeats `request` until `condition` holds. Returns `false` on timeout.
 async fn wait_for_quorum(
     cluster: &Cluster,
     admin: &Admin,
+    request: impl AsyncFn() -> Result<(), ClientError>,
     condition: impl Fn(&[QuorumMember]) -> bool,
 ) -> Result<bool, CliError> {
     let world = cluster.world();
-    let deadline = world.now() + TIMEOUT;
+    let (deadline, mut repeat_at) = (world.now() + TIMEOUT, world.now() + REPEAT_INTERVAL);
     loop {
         // Retry on errors: a controller failover may be in progress.
         match admin.describe_quorum().await {
@@ -99,6 +105,12 @@ async fn wait_for_quorum(
             Ok(_) | Err(_) if world.now() < deadline => world.sleep(POLL_INTERVAL).await,
             Ok(_) => return Ok(false),
             Err(error) => return Err(error.into()),
+        }
+        if world.now() >= repeat_at {
+            if let Err(error) = request().await {
+                note!("waiting: {error}");
+            }
+            repeat_at = world.now() + REPEAT_INTERVAL;
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Tests how disk states move leadership, and how deleted topics are restored and purged.
 
 use metadata::Changes;
+use metadata::directories::{DirectoryCommand, LogDirectory};
 use metadata::record::DiskState::{self, Failed, Full, Healthy, Low, Stalled};
 use protocol::formats::DISK_STATES;
 
@@ -184,4 +185,54 @@ fn oldest_deleted_topic_is_purged_at_the_partition_limit() {
     cluster.create(named("wide", 10_000, 1)).unwrap();
     let wide = cluster.delete_at("wide", 2);
     assert!(cluster.image.keeps_logs_of(wide) && !cluster.image.keeps_logs_of(oldest));
+}
+
+#[test]
+fn unclean_election_prefers_an_outdated_replica_to_an_empty_one() {
+    use BrokerState::{Fenced, Serving};
+    // The brokers that fail, in order. Broker 2 is always out of sync, and broker 1 loses its disk.
+    for failures in [[2, 3, 1], [2, 1, 3]] {
+        let mut cluster = Cluster::with(3, &[1, 2, 3], "2");
+        failures.into_iter().for_each(|id| cluster.set(id, Fenced));
+        let replaced = BrokerRecord { directory: [99; 16], ..registration(1) };
+        cluster.register(replaced, Lost::Nothing).unwrap();
+        cluster.set(1, Serving);
+        cluster.set(2, Serving);
+        cluster.elect(Election::Unclean).unwrap();
+        assert_eq!(cluster.first().1.leader, Some(broker(2)), "{failures:?}");
+    }
+    // A partition with a leader keeps its preferred replica.
+    let mut cluster = Cluster::with(3, &[1, 2, 3], "1");
+    cluster.set(1, Fenced);
+    cluster.set(2, Fenced);
+    let replaced = BrokerRecord { directory: [99; 16], ..registration(1) };
+    cluster.register(replaced, Lost::Nothing).unwrap();
+    assert_eq!(*cluster.first().1.replicas, [1, 2, 3].map(broker));
+}
+
+#[test]
+fn unclean_election_avoids_a_replica_whose_directory_was_replaced() {
+    let mut cluster = Cluster::with(2, &[1, 2], "1");
+    let report = |cluster: &mut Cluster, id: u8| {
+        let epoch = cluster.image.broker(broker(1)).unwrap().epoch;
+        let directory = LogDirectory {
+            id: [id; 16],
+            path: "/data".to_owned(),
+            state: Healthy,
+            free_bytes: 1 << 30,
+            total_bytes: 1 << 30,
+            replicas_max: 100,
+            registration: epoch,
+        };
+        let command = DirectoryCommand::Report(vec![directory]);
+        cluster.run(Command::Directory(broker(1), epoch, command));
+    };
+    report(&mut cluster, 1);
+    cluster.set(2, BrokerState::Fenced);
+    cluster.set(1, BrokerState::Fenced);
+    report(&mut cluster, 99);
+    cluster.set(1, BrokerState::Serving);
+    cluster.set(2, BrokerState::Serving);
+    cluster.elect(Election::Unclean).unwrap();
+    assert_eq!(cluster.first().1.leader, Some(broker(2)));
 }

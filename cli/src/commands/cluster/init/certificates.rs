@@ -5,6 +5,7 @@
 //! `ca/NAME.key` is the key of the newest.
 
 use std::fs;
+use std::net::IpAddr;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
@@ -45,7 +46,7 @@ impl ClusterFiles {
             let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(&path);
             created.map_err(|error| CliError::File { path, error })?;
         }
-        write_secret(&dir.join("ca/hosts"), (hosts.join("\n") + "\n").as_bytes())?;
+        files.write_hosts()?;
         Ok(files)
     }
 
@@ -56,6 +57,11 @@ impl ClusterFiles {
 
     pub(super) fn node_dir(&self, id: usize) -> PathBuf {
         self.dir.join(format!("node-{id}"))
+    }
+
+    /// The id and host of each node. The operator deletes the directory of a decommissioned one.
+    pub(super) fn nodes(&self) -> impl Iterator<Item = (usize, &String)> {
+        (1..).zip(&self.hosts).filter(|(id, _)| self.node_dir(*id).exists())
     }
 
     pub(super) fn admin_dir(&self) -> PathBuf {
@@ -96,7 +102,7 @@ impl ClusterFiles {
     /// Writes the list of trusted CAs everywhere that it is needed.
     fn trust(&self, name: &str, pem: &str) -> Result<(), CliError> {
         let file = if name == MEMBERS_CA { "members-ca.pem" } else { "ca.pem" };
-        let nodes = (1..=self.hosts.len()).map(|id| self.node_dir(id).join(file));
+        let nodes = self.nodes().map(|(id, _)| self.node_dir(id).join(file));
         let admin = (name == CLIENTS_CA).then(|| self.admin_dir().join(file));
         let mut paths = nodes.chain(admin).chain([self.ca_file(name, "pem")]);
         paths.try_for_each(|path| write_secret(&path, pem.as_bytes()))
@@ -104,7 +110,7 @@ impl ClusterFiles {
 
     /// Issues both certificates of every node. Returns the date on which they expire.
     pub(super) fn issue(&self, days: u16) -> Result<String, CliError> {
-        self.issue_from(1, days)
+        self.issue_for(|_| true, days)
     }
 
     /// Adds a node with the certificates for `host`, and the other files of the node `template`.
@@ -115,16 +121,11 @@ impl ClusterFiles {
         config: &str,
         days: u16,
     ) -> Result<PathBuf, CliError> {
-        if self.dir.join(UNUSED_MARKER).exists() {
-            return Err(CliError::Usage(
-                "new CAs are being added; run 'corelog cluster rotate certificates' first"
-                    .to_owned(),
-            ));
-        }
+        self.check_no_rotation()?;
         self.hosts.push(host.to_owned());
         let (from, to) = (self.node_dir(template), self.node_dir(self.hosts.len()));
+        let failed = |error| CliError::File { path: to.clone(), error };
         let copy = || {
-            fs::DirBuilder::new().mode(0o700).create(&to)?;
             for entry in from.read_dir()? {
                 let name = entry?.file_name();
                 if from.join(&name).is_file() {
@@ -133,17 +134,66 @@ impl ClusterFiles {
             }
             Ok(())
         };
-        copy().map_err(|error| CliError::File { path: to.clone(), error })?;
-        write_secret(&to.join("server.toml"), config.as_bytes())?;
-        self.issue_from(self.hosts.len(), days)?;
-        write_secret(&self.dir.join("ca/hosts"), (self.hosts.join("\n") + "\n").as_bytes())
-            .map(|()| to)
+        let fill = || {
+            copy().map_err(failed)?;
+            write_secret(&to.join("server.toml"), config.as_bytes())?;
+            self.issue_for(|id| id == self.hosts.len(), days).map(drop)
+        };
+        fs::DirBuilder::new().mode(0o700).create(&to).map_err(failed)?;
+        // An unfinished directory has the template's keys. The first error is the one to report.
+        fill().inspect_err(|_| drop(fs::remove_dir_all(&to)))?;
+        self.write_hosts().map(|()| to)
     }
 
-    fn issue_from(&self, first_id: usize, days: u16) -> Result<String, CliError> {
+    /// Moves node `id` to `host`: issues its certificates, and changes its address in all files.
+    /// The list of hosts changes last, so that an interrupted command can be repeated.
+    pub(super) fn replace_host(
+        &mut self,
+        id: usize,
+        host: &str,
+        days: u16,
+    ) -> Result<PathBuf, CliError> {
+        self.check_no_rotation()?;
+        if self.nodes().all(|it| it.0 != id) {
+            return Err(CliError::Usage(format!("{} has no node {id}", self.dir.display())));
+        }
+        let old = std::mem::replace(&mut self.hosts[id - 1], host.to_owned());
+        // The addresses on which the node listens depend on these properties.
+        let kind = |it: &str| {
+            it.parse().map_or((false, false), |ip: IpAddr| (ip.is_loopback(), ip.is_ipv6()))
+        };
+        if kind(&old) != kind(host) {
+            return Err(CliError::Usage(format!(
+                "{host} cannot replace {old}, because only one is an IPv6 or a loopback address"
+            )));
+        }
+        self.issue_for(|it| it == id, days)?;
+        let nodes = self.nodes().map(|(id, _)| self.node_dir(id).join("server.toml"));
+        let clients = ["client.toml", "client.properties"].map(|it| self.admin_dir().join(it));
+        for path in nodes.chain(clients).filter(|it| it.exists()) {
+            write_secret(&path, rename_host(&read(&path)?, &old, host).as_bytes())?;
+        }
+        self.write_hosts().map(|()| self.node_dir(id))
+    }
+
+    /// Nodes that lack the newest CAs would reject a new certificate.
+    fn check_no_rotation(&self) -> Result<(), CliError> {
+        if self.dir.join(UNUSED_MARKER).exists() {
+            let why = "new CAs are being added; install them on the running nodes, and run \
+                       'corelog cluster rotate certificates' first";
+            return Err(CliError::Usage(why.to_owned()));
+        }
+        Ok(())
+    }
+
+    fn write_hosts(&self) -> Result<(), CliError> {
+        write_secret(&self.dir.join("ca/hosts"), (self.hosts.join("\n") + "\n").as_bytes())
+    }
+
+    fn issue_for(&self, is_wanted: impl Fn(usize) -> bool, days: u16) -> Result<String, CliError> {
         let (members, clients) = (self.issuer(MEMBERS_CA)?, self.issuer(CLIENTS_CA)?);
         // An unreadable file must fail the command before any certificate is replaced.
-        let nodes = (1..).zip(&self.hosts).skip(first_id - 1);
+        let nodes = self.nodes().filter(|(id, _)| is_wanted(*id));
         let nodes = nodes.map(|(id, host)| Ok((id, host, self.is_coordinator(id)?)));
         for (id, host, is_coordinator) in nodes.collect::<Result<Vec<_>, CliError>>()? {
             let mut names = vec![MEMBER.to_owned(), Node::Broker(id as i32).dns_name()];
@@ -170,17 +220,14 @@ impl ClusterFiles {
         Ok(date_in(days).to_string())
     }
 
-    /// Whether the node is one of the first coordinators, or the operator has made it one since.
+    /// Whether the node's own file lists it in `quorum`. Without that key, the first nodes are.
     fn is_coordinator(&self, id: usize) -> Result<bool, CliError> {
-        if id <= QUORUM_SIZE {
-            return Ok(true);
-        }
         let path = self.node_dir(id).join("server.toml");
         let invalid = |what: String| CliError::Config { path: path.clone(), what };
-        let file = read(&path)?.parse::<toml::Table>();
+        let file = if path.exists() { read(&path)? } else { String::new() }.parse::<toml::Table>();
         let file = file.map_err(|error| invalid(error.message().to_owned()))?;
         let Some(quorum) = file.get("quorum").and_then(toml::Value::as_str) else {
-            return Ok(false);
+            return Ok(id <= QUORUM_SIZE);
         };
         let quorum = Quorum::parse(quorum).map_err(|error| invalid(error.to_string()))?;
         Ok(quorum.address(id as u32).is_some())
@@ -191,6 +238,16 @@ impl ClusterFiles {
         let key = key.map_err(certificate_error)?;
         Ok(Issuer::new(ca_params(name, &key), key))
     }
+}
+
+/// Replaces the host `old` in the addresses and the first comment of a configuration file, but not
+/// in longer names or other values.
+fn rename_host(text: &str, old: &str, new: &str) -> String {
+    let address = |it: &str| if it.contains(':') { format!("[{it}]:") } else { format!("{it}:") };
+    let text = text.replace(&format!(", on {old}. "), &format!(", on {new}. "));
+    ['"', '\'', '@', ',', '=', '/'].iter().fold(text, |text, before| {
+        text.replace(&format!("{before}{}", address(old)), &format!("{before}{}", address(new)))
+    })
 }
 
 /// The subject is derived from the key, so that two CAs in one trust store have different subjects
@@ -218,4 +275,22 @@ fn date_in(days: u16) -> Date {
 
 pub(super) fn read(path: &Path) -> Result<String, CliError> {
     fs::read_to_string(path).map_err(|error| CliError::File { path: path.to_owned(), error })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::rename_host;
+
+    #[test]
+    fn only_the_addresses_of_the_host_are_renamed() {
+        let file = |a: &str, b: &str| {
+            format!(
+                "# Node 2, on {a}. \ndir = \"/var/lib/k\"\nquorum = \"1@k-b:1,2@{b}:1,3@b-k:1\"\n\
+                 servers={b}:2,[fd00::2:1]:2,{b}:3\nregistry = \"https://{b}:4\""
+            )
+        };
+        assert_eq!(rename_host(&file("k", "k"), "k", "n"), file("n", "n"));
+        let renamed = rename_host(&file("fd00::2", "[fd00::2]"), "fd00::2", "fd00::9");
+        assert_eq!(renamed, file("fd00::9", "[fd00::9]"));
+    }
 }
