@@ -24,7 +24,7 @@ use crate::change_log::log_changes;
 use crate::config::CoordinatorConfig;
 use crate::formats::raised_formats;
 use crate::limits::{check_configs, check_records, config_limit};
-use crate::log_ends::LogEnds;
+use crate::log_ends::{LeaderlessLogs, LogEnds};
 use crate::node::{Node, PendingProposal};
 use crate::rules::{
     Controller as Rules, Decision, Unreachable, has_tokens_to_purge, topics_to_purge,
@@ -68,6 +68,7 @@ pub(crate) struct Controller {
     /// When each broker that has sent no heartbeat since then requested its registration.
     registered_at: RefCell<BTreeMap<BrokerId, Nanos>>,
     log_ends: RefCell<LogEnds>,
+    leaderless_logs: RefCell<LeaderlessLogs>,
     /// When each broker last reported that it cannot reach another.
     unreachable: RefCell<BTreeMap<(BrokerId, BrokerId), Nanos>>,
     /// Notified when a session change requires a broker state change.
@@ -124,6 +125,7 @@ impl Controller {
             at_start: config.settings.clone(),
             partitions_max: config.partitions_max,
             unreachable: Unreachable::new(),
+            leaderless_logs: LeaderlessLogs::default(),
         };
         Self {
             node: Rc::clone(node),
@@ -136,6 +138,7 @@ impl Controller {
             sessions: RefCell::default(),
             registered_at: RefCell::default(),
             log_ends: RefCell::default(),
+            leaderless_logs: RefCell::default(),
             balancing: RefCell::default(),
             unreachable: RefCell::default(),
             wake: Notify::new(),
@@ -193,6 +196,7 @@ impl Controller {
         }
         let command = match command {
             Command::ReportLogEnds { broker, logs } => {
+                self.leaderless_logs.borrow_mut().merge(&image, broker, &logs);
                 let logs = self.log_ends.borrow_mut().merge(&image, broker, logs);
                 Command::ReportLogEnds { broker, logs }
             }
@@ -207,7 +211,11 @@ impl Controller {
         };
         let seed = node.world.random();
         let (raised, config_bytes_max) = (raised_formats(&command, &image), config_limit(&command));
-        let rules = Rules { unreachable: self.unreachable(&command, &image), ..self.rules.clone() };
+        let rules = Rules {
+            unreachable: self.unreachable(&command, &image),
+            leaderless_logs: self.leaderless_logs.borrow().clone(),
+            ..self.rules.clone()
+        };
         let Decision { records, reply } =
             rules.step_at(node.world.wall_ms(), command, &image, seed);
         if matches!(reply, Reply::UpdatedFeatures(Ok(())))

@@ -1,14 +1,15 @@
-//! Collects the log ends that brokers report after a quorum recovery. They are kept in memory only:
-//! a broker repeats its report until the partition has a leader.
+//! Collects the log ends that brokers report for partitions without a leader. They are kept in
+//! memory only: a broker repeats its report until the partition has a leader.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use metadata::Image;
 use metadata::control::LogEnd;
 use metadata::recovery::awaits_log_ends;
-use protocol::{BrokerId, TopicPartition};
+use protocol::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 
-/// The latest report of each replica of the partitions that have no leader yet.
+/// The latest report of each replica of the partitions that wait after a quorum recovery.
 #[derive(Default)]
 pub(crate) struct LogEnds(BTreeMap<TopicPartition, BTreeMap<BrokerId, LogEnd>>);
 
@@ -34,4 +35,53 @@ impl LogEnds {
         }
         merged
     }
+}
+
+/// The latest report of each replica of the other partitions without a leader, with the
+/// partition's leader epoch at that time. Clones share the reports.
+#[derive(Debug, Clone, Default)]
+pub struct LeaderlessLogs {
+    reports: Arc<BTreeMap<(TopicPartition, BrokerId), (LeaderEpoch, LogEnd)>>,
+    /// The metadata version at which outdated reports were last removed.
+    pruned_at: Option<Offset>,
+}
+
+impl LeaderlessLogs {
+    /// Stores the reports of `broker`, and forgets those of partitions that have changed.
+    pub(crate) fn merge(&mut self, image: &Image, broker: BrokerId, reports: &[LogEnd]) {
+        let all = Arc::make_mut(&mut self.reports);
+        if self.pruned_at.replace(image.version()) != Some(image.version()) {
+            all.retain(|(id, broker), (epoch, _)| {
+                leaderless_epoch(image, *id, *broker) == Some(*epoch)
+            });
+        }
+        for report in reports.iter().filter(|it| it.broker == broker) {
+            if let Some(epoch) = leaderless_epoch(image, report.partition, broker) {
+                all.insert((report.partition, broker), (epoch, *report));
+            }
+        }
+    }
+
+    /// Orders the candidates of an unclean election; the highest loses the fewest records. As in
+    /// KIP-966, the newest epoch comes first and then the longest log. A replica without a current
+    /// report ranks below those with records, and above the empty ones.
+    pub(crate) fn rank(&self, image: &Image, id: TopicPartition, broker: BrokerId) -> impl Ord {
+        let current = self.reports.get(&(id, broker)).filter(|(epoch, log)| {
+            leaderless_epoch(image, id, broker) == Some(*epoch)
+                && image.broker(broker).is_some_and(|it| it.epoch == log.broker_epoch)
+        });
+        match current {
+            Some((_, log)) if log.end > 0 => (true, Some((log.leader_epoch, log.end))),
+            Some(_) => (false, None),
+            None => (true, None),
+        }
+    }
+}
+
+/// The leader epoch of a partition that has a replica on `broker`, and that only an unclean
+/// election or the return of a replica gives a leader.
+fn leaderless_epoch(image: &Image, id: TopicPartition, broker: BrokerId) -> Option<LeaderEpoch> {
+    let it = image.partition(id.topic, id.index)?;
+    (it.leader.is_none() && !awaits_log_ends(it) && it.replicas.contains(&broker))
+        .then_some(it.leader_epoch)
 }

@@ -152,6 +152,12 @@ impl Members {
         (self.voters, self.learners) = (voters, learners);
     }
 
+    /// Whether a majority of the voters would be alive without coordinator `id`.
+    pub(crate) fn has_quorum_without(&self, id: u32, is_alive: impl Fn(u64) -> bool) -> bool {
+        let others = self.voters.iter().filter(|it| self.disks_of(id).all(|disk| disk != **it));
+        2 * others.clone().filter(|it| is_alive(**it)).count() > others.count()
+    }
+
     /// The disks that belong to coordinator `id`.
     pub(crate) fn disks_of(&self, id: u32) -> impl Iterator<Item = u64> {
         self.known.iter().filter(move |(_, member)| member.id == id).map(|(disk, _)| *disk)
@@ -170,17 +176,15 @@ pub(crate) fn next_step(
 ) -> Option<Step> {
     let matched = |disk: u64| progress.iter().find(|it| it.disk == disk).map_or(0, |it| it.matched);
     let removal_step = |disk: u64| {
-        let last = members.voters == [disk];
         if disk == leader {
             let others = members.voters.iter().copied().filter(|it| *it != leader && is_alive(*it));
             others.max_by_key(|it| matched(*it)).map(Step::TransferLeadership)
         } else {
-            (!last).then_some(Step::Change(MembershipChange::Remove { disk }))
+            Some(Step::Change(MembershipChange::Remove { disk }))
         }
     };
-    if let Some(step) =
-        requests.leaving.iter().flat_map(|id| members.disks_of(*id)).find_map(removal_step)
-    {
+    let leaving = requests.leaving.iter().filter(|id| members.has_quorum_without(**id, &is_alive));
+    if let Some(step) = leaving.flat_map(|id| members.disks_of(*id)).find_map(removal_step) {
         return Some(step);
     }
     for disk in members.learners.iter().copied() {

@@ -539,6 +539,12 @@ impl Node {
         if members.known.values().all(|member| member.id == id) {
             return Err("the last coordinator cannot be removed".to_owned());
         }
+        if !members.has_quorum_without(id, |disk| self.is_alive(disk)) {
+            return Err(format!(
+                "without coordinator {id}, no majority would be up; first start or remove the \
+                 coordinators that are down"
+            ));
+        }
         requests.leaving.insert(id);
         Ok(())
     }

@@ -33,7 +33,8 @@ impl Node {
                 tracing::warn!(
                     seconds = elapsed.as_secs(),
                     voters = self.describe_voters(),
-                    "no quorum: leaders cannot change and topics cannot be created. Start the \
+                    "no quorum includes this coordinator. Unless 'corelog cluster health' shows a \
+                     controller, leaders cannot change and topics cannot be created. Start the \
                      missing coordinators, or fix the connection errors listed here. If a \
                      majority of their directories is lost for good, run 'corelog cluster \
                      recover'; see docs/user/runbooks/lost-quorum.md"

@@ -50,6 +50,8 @@ pub use reachability::Unreachable;
 pub use scram::SCRAM_ITERATIONS;
 pub(crate) use tokens::has_tokens_to_purge;
 
+pub use crate::log_ends::LeaderlessLogs;
+
 /// The maximum number of partitions that one request may create, as in Kafka.
 pub const PARTITIONS_PER_REQUEST: usize = 10_000;
 /// The number of producer ids allocated to a broker at a time, as in Kafka.
@@ -75,6 +77,8 @@ pub struct Controller {
     pub partitions_max: usize,
     /// What the brokers have recently reported with [`Command::ReportUnreachable`].
     pub unreachable: Unreachable,
+    /// What the brokers have reported with [`Command::ReportLogEnds`], for unclean elections.
+    pub leaderless_logs: LeaderlessLogs,
 }
 
 impl Controller {

@@ -43,6 +43,7 @@ pub(crate) async fn start(shard: &Rc<Shard>, is_new: bool) {
     });
     world.spawn(TaskClass::Serve, marker_file::maintain(Rc::clone(shard)));
     world.spawn(TaskClass::Serve, log_ends::report(Rc::clone(shard)));
+    world.spawn(TaskClass::Background, log_ends::report_leaderless(Rc::clone(shard)));
     world.spawn(TaskClass::Serve, internal_replicas::maintain(Rc::clone(shard), is_new));
     super::moves::start(shard);
     world.spawn(TaskClass::Background, load::report(Rc::clone(shard)));

@@ -99,6 +99,11 @@ fn next_step_matches_the_table() {
         ((three, "", "", "2a"), leaving(1), Some(Step::TransferLeadership(disk("3a")))),
         ((three, "", "2a 3a", ""), leaving(1), None),
         (("1a", "", "", ""), leaving(1), None),
+        // The remaining voters must have a majority.
+        ((three, "", "2a", ""), leaving(3), None),
+        ((three, "", "2a", ""), leaving(1), None),
+        ((three, "", "2a", ""), leaving(2), remove("2a")),
+        ((three, "4a", "2a", "4a"), leaving(4), remove("4a")),
     ];
     for (quorum, requests, expected) in cases {
         assert_eq!(next(quorum, &requests), expected, "{quorum:?} {requests:?}");

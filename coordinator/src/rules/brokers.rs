@@ -65,9 +65,6 @@ impl Draft<'_> {
                     partition.eligible.retain(|it| *it != broker);
                 });
             }
-            for policy in self.policies_where(|it| it.replicas.contains(&broker)) {
-                self.rank_empty_replica_last(broker, policy.id);
-            }
         }
         let is_survivor = record.epoch > 0
             && (generation(record.epoch) < survivors_before(&self.image) || is_known_survivor);

@@ -172,10 +172,7 @@ impl Draft<'_> {
             }) {
                 let lost = held.map(|it| it.0).collect();
                 self.distrust_replicas(broker, &lost);
-                for id in lost {
-                    self.rank_empty_replica_last(broker, id);
-                    self.assign_directory(broker, id, new.id, false);
-                }
+                lost.into_iter().for_each(|id| self.assign_directory(broker, id, new.id, false));
             } else if held.next().is_some() || self.awaits_first_elections() {
                 listed.push(LogDirectory {
                     state: DiskState::Failed,

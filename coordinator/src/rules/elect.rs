@@ -77,7 +77,8 @@ impl Draft<'_> {
                          --lost-brokers.",
                     );
                 }
-                let Some(winner) = self.unclean_candidate(policy.id) else {
+                let record = partition.to_record(policy.id.topic, policy.id.index);
+                let Some(winner) = self.unclean_candidate(&record) else {
                     let message = if partition.adding.iter().any(|it| self.is_active(*it)) {
                         "Only a partial copy of the balancer is alive. To elect it, first reassign \
                          the partition to its broker."

@@ -104,39 +104,19 @@ impl Draft<'_> {
         policies
     }
 
-    /// The first active replica. One that the balancer is adding does not count: it may be empty,
-    /// and its election would complete the move and delete the log that it was copying.
-    pub(super) fn unclean_candidate(&self, id: TopicPartition) -> Option<BrokerId> {
-        let partition = self.image.partition(id.topic, id.index)?;
+    /// The active replica with the most complete log, or else the first. One that the balancer is
+    /// adding does not count: it may be empty, and its election would complete the move and delete
+    /// the log that it was copying.
+    pub(super) fn unclean_candidate(&self, partition: &PartitionRecord) -> Option<BrokerId> {
+        let id = TopicPartition { topic: partition.topic, index: partition.index };
         let is_partial = |it: &BrokerId| {
             partition.adding.contains(it) && self.image.balancer().move_of(id).is_some()
         };
-        partition
-            .replicas
-            .iter()
-            .copied()
-            .find(|it| self.replica_state(*it, id) == BrokerState::Serving && !is_partial(it))
-    }
-
-    /// Moves a replica with an empty disk behind the others if its partition may need an unclean
-    /// election, which takes the first active replica and makes the others truncate to its log.
-    pub(super) fn rank_empty_replica_last(&mut self, broker: BrokerId, id: TopicPartition) {
-        let may_need_election = |partition: &super::Partition| {
-            let is_out_of_sync = |it: &BrokerId| {
-                *it != broker && !partition.in_sync.contains(it) && !partition.eligible.contains(it)
-            };
-            partition.leader.is_none()
-                && !metadata::recovery::awaits_log_ends(partition)
-                && partition.replicas.iter().any(is_out_of_sync)
-        };
-        let topic = self.image.topic(id.topic);
-        if let Some(topic) =
-            topic.filter(|it| it.partition(id.index).is_some_and(may_need_election))
-        {
-            self.update_partition(self.policy_for(id, topic), |record| {
-                record.replicas.sort_by_key(|it| (record.adding.contains(it), *it == broker));
-            });
-        }
+        let is_active = |it: &BrokerId| self.replica_state(*it, id) == BrokerState::Serving;
+        // `max_by_key` returns the last maximum; reversed, a tie goes to the first replica.
+        let candidates =
+            partition.replicas.iter().rev().copied().filter(|it| is_active(it) && !is_partial(it));
+        candidates.max_by_key(|it| self.controller.leaderless_logs.rank(&self.image, id, *it))
     }
 
     /// Applies `change` to a partition, recomputes its leader and ISR, and adds a record if
@@ -149,11 +129,7 @@ impl Draft<'_> {
         let id = policy.id;
         let Some(partition) = self.image.partition(id.topic, id.index) else { return };
         // After a quorum recovery, wait for the most complete log instead of electing any replica.
-        let unclean = policy.unclean
-            && !metadata::recovery::awaits_log_ends(partition)
-            && (self.image.balancer().move_of(id).is_none()
-                || self.unclean_candidate(id).is_some());
-        let policy = PartitionPolicy { unclean, ..policy };
+        let is_unclean = policy.unclean && !metadata::recovery::awaits_log_ends(partition);
         let before = partition.to_record(id.topic, id.index);
         let mut after = before.clone();
         // If only the first part of a change of `min.insync.replicas` was committed, the ISR may
@@ -168,7 +144,9 @@ impl Draft<'_> {
         // a reassignment, such a replica can be elected in the same record.
         let in_sync = if before.leader.is_some() { after.in_sync.clone() } else { Vec::new() };
         let disk = |broker| self.image.replica_disk_state(broker, id);
-        reconcile(&mut after, |broker| self.replica_state(broker, id), disk, policy);
+        let unclean = |it: &PartitionRecord| is_unclean.then(|| self.unclean_candidate(it))?;
+        let state = |broker| self.replica_state(broker, id);
+        reconcile(&mut after, state, disk, unclean, policy.in_sync_min);
         if after == before {
             return;
         }
@@ -208,14 +186,14 @@ impl Draft<'_> {
 
 /// Makes a partition's leader and replica sets consistent. The caller must put replicas that left
 /// `in_sync` with all committed records into `eligible`; this function decides whether they stay
-/// there.
+/// there. `unclean` chooses a leader among the replicas if none is in sync, if that is allowed.
 fn reconcile(
     record: &mut PartitionRecord,
     state: impl Fn(BrokerId) -> BrokerState,
     disk: impl Fn(BrokerId) -> DiskState,
-    policy: PartitionPolicy,
+    unclean: impl Fn(&PartitionRecord) -> Option<BrokerId>,
+    configured_min: u32,
 ) {
-    let configured_min = policy.in_sync_min;
     let is_active = |broker: &BrokerId| state(*broker) == BrokerState::Serving;
     if record.in_sync.iter().any(is_active) {
         let (staying, leaving) = record.in_sync.drain(..).partition(is_active);
@@ -225,8 +203,13 @@ fn reconcile(
     remove_unwritable(record, &disk, is_active, configured_min);
     complete_reassignment(record, configured_min);
     elect(record, &state, |broker| disk(*broker).is_writable());
-    if record.leader.is_none() && policy.unclean {
-        elect_unclean(record, is_active);
+    if record.leader.is_none()
+        && let Some(winner) = unclean(record)
+    {
+        // The winner's log becomes authoritative, even if it lacks committed records.
+        record.leader = Some(winner);
+        record.in_sync = vec![winner];
+        record.eligible.clear();
     }
     // The election of a replica from outside the ISR may have met the conditions (KAFKA-4214).
     complete_reassignment(record, configured_min);
@@ -313,15 +296,5 @@ fn elect(
         record.leader = Some(leader);
         record.eligible.append(&mut record.in_sync);
         record.in_sync = vec![leader];
-    }
-}
-
-/// Elects the first active replica, even if it lacks committed records. Its log becomes
-/// authoritative.
-fn elect_unclean(record: &mut PartitionRecord, is_active: impl Fn(&BrokerId) -> bool) {
-    if let Some(winner) = record.replicas.iter().copied().find(|it| is_active(it)) {
-        record.leader = Some(winner);
-        record.in_sync = vec![winner];
-        record.eligible.clear();
     }
 }

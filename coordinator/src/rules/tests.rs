@@ -52,6 +52,7 @@ impl Cluster {
             at_start: ConfigMap::new(),
             partitions_max: 20_000,
             unreachable: Unreachable::new(),
+            leaderless_logs: LeaderlessLogs::default(),
         };
         let mut cluster = Self { controller, image: Image::new(), seed: 0 };
         for id in 1..=brokers {

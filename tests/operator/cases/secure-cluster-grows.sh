@@ -51,9 +51,12 @@ node 4; ready n4 || fail "node 4 did not start as a coordinator"
 expect 0 'is now a voter' corelog cluster add-coordinator "4@$net.4:9292"
 kill -9 "${pids[0]}"
 eventually 1 "remove-coordinator 1'" corelog cluster health
-eventually 0 'has left' corelog cluster remove-coordinator 1
+eventually 0 'not in the quorum now' corelog cluster remove-coordinator 1
 kill -9 "${pids[1]}"
 eventually 0 created corelog topic create after -r 2
+eventually 1 'coordinator 2 .* is down' corelog cluster health
+sleep 3
+expect 1 'no majority would be up' corelog cluster remove-coordinator 3
 
 # A node whose directory is deleted is retired, and its host can be used again.
 rm -r cluster/node-2

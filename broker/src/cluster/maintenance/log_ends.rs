@@ -1,9 +1,10 @@
-//! Reports where this broker's logs end after a quorum recovery, so that the controller can elect
-//! the replica with the most complete log (`metadata::recovery`).
+//! Reports where this broker's logs of partitions without a leader end, so that the controller can
+//! elect the most complete one: after a quorum recovery (`metadata::recovery`), or uncleanly.
 
 use std::rc::Rc;
 use std::time::Duration;
 
+use metadata::Partition;
 use metadata::control::{Command, LogEnd};
 use metadata::recovery::{awaits_log_ends, generation, missing_brokers};
 use metadata::topic_name::is_internal;
@@ -23,7 +24,6 @@ const WARNING_PERIOD: u32 = 30;
 
 /// Runs until no partition waits any more. A later recovery restarts the broker.
 pub(super) async fn report(shard: Rc<Shard>) {
-    let broker = shard.node.broker_id;
     // No transaction coordinator may be elected while markers that it deferred are missing.
     while !shard.is_stopping() && !marker_file::recover(&shard).await {
         shard.world.sleep(REPORT_INTERVAL).await;
@@ -57,30 +57,55 @@ pub(super) async fn report(shard: Rc<Shard>) {
             );
         }
         // Until the object store has been read, any other topic may turn out to be tiered.
-        let only_internal = !shard.tiering.is_rolled_forward.get();
-        for id in ShardId::all(shard.count()) {
-            let ends = shard.on(id, move |target_shard: Rc<Shard>| async move {
-                log_ends(&target_shard, only_internal)
-            });
-            for logs in ends.await.unwrap_or_default().chunks(LOGS_PER_COMMAND) {
-                let command = Command::ReportLogEnds { broker, logs: logs.to_vec() };
-                if let Err(error) = shard.decide(command).await {
-                    tracing::warn!(%error, "failed to report log end offsets; retrying");
-                }
-            }
+        send(&shard, awaits_log_ends, !shard.tiering.is_rolled_forward.get()).await;
+        shard.world.sleep(REPORT_INTERVAL).await;
+    }
+}
+
+/// Reports the logs among which an unclean election would choose, until the broker stops.
+pub(super) async fn report_leaderless(shard: Rc<Shard>) {
+    let is_leaderless =
+        |it: &Partition| it.leader.is_none() && it.replicas.len() > 1 && !awaits_log_ends(it);
+    let (mut version, mut is_needed) = (None, false);
+    while !shard.is_stopping() {
+        let image = shard.view.image();
+        if version.replace(image.version()) != Some(image.version()) {
+            // From this level on, the elections after a recovery wait for every broker to register
+            // again, so they never use these reports.
+            is_needed = image.formats() >= protocol::formats::BALANCER
+                && image.topics().flat_map(|topic| &topic.partitions).any(is_leaderless);
+        }
+        drop(image);
+        if is_needed {
+            send(&shard, is_leaderless, false).await;
         }
         shard.world.sleep(REPORT_INTERVAL).await;
     }
 }
 
-fn log_ends(shard: &Shard, only_internal: bool) -> Vec<LogEnd> {
+async fn send(shard: &Rc<Shard>, is_wanted: fn(&Partition) -> bool, only_internal: bool) {
+    let broker = shard.node.broker_id;
+    for id in ShardId::all(shard.count()) {
+        let ends = shard.on(id, move |target_shard: Rc<Shard>| async move {
+            log_ends(&target_shard, is_wanted, only_internal)
+        });
+        for logs in ends.await.unwrap_or_default().chunks(LOGS_PER_COMMAND) {
+            let command = Command::ReportLogEnds { broker, logs: logs.to_vec() };
+            if let Err(error) = shard.decide(command).await {
+                tracing::warn!(%error, "failed to report log end offsets; retrying");
+            }
+        }
+    }
+}
+
+fn log_ends(shard: &Shard, is_wanted: fn(&Partition) -> bool, only_internal: bool) -> Vec<LogEnd> {
     let (image, broker) = (shard.view.image(), shard.node.broker_id);
     let Some(registration) = image.broker(broker) else { return Vec::new() };
     let reports_start = image.formats() >= protocol::formats::REPLICATED_LOG_START;
     let reports_epochs = image.formats() >= protocol::formats::LINKS;
     let is_waiting = |log: &Log| {
         let id = log.partition();
-        image.partition(id.topic, id.index).is_some_and(awaits_log_ends)
+        image.partition(id.topic, id.index).is_some_and(is_wanted)
             && (!only_internal || image.topic(id.topic).is_some_and(|it| is_internal(&it.name)))
     };
     let logs = shard.store.logs().into_iter().filter(is_waiting).map(|log| {

@@ -85,7 +85,7 @@ pub(crate) async fn remove(
         out,
         is_json,
         &json!({ "id": id, "voter": false }),
-        &format!("coordinator {id} has left"),
+        &format!("coordinator {id} is not in the quorum now"),
     )
 }
 

@@ -1,7 +1,6 @@
 //! Tests how disk states move leadership, and how deleted topics are restored and purged.
 
 use metadata::Changes;
-use metadata::directories::{DirectoryCommand, LogDirectory};
 use metadata::record::DiskState::{self, Failed, Full, Healthy, Low, Stalled};
 use protocol::formats::DISK_STATES;
 
@@ -188,51 +187,50 @@ fn oldest_deleted_topic_is_purged_at_the_partition_limit() {
 }
 
 #[test]
-fn unclean_election_prefers_an_outdated_replica_to_an_empty_one() {
-    use BrokerState::{Fenced, Serving};
-    // The brokers that fail, in order. Broker 2 is always out of sync, and broker 1 loses its disk.
-    for failures in [[2, 3, 1], [2, 1, 3]] {
-        let mut cluster = Cluster::with(3, &[1, 2, 3], "2");
-        failures.into_iter().for_each(|id| cluster.set(id, Fenced));
-        let replaced = BrokerRecord { directory: [99; 16], ..registration(1) };
-        cluster.register(replaced, Lost::Nothing).unwrap();
-        cluster.set(1, Serving);
-        cluster.set(2, Serving);
-        cluster.elect(Election::Unclean).unwrap();
-        assert_eq!(cluster.first().1.leader, Some(broker(2)), "{failures:?}");
+fn unclean_election_takes_the_most_complete_log() {
+    // The epoch and end that brokers 1 and 2 report, whether 2 has restarted since, and the winner.
+    let cases = [
+        ([None, None], false, 1),
+        ([Some((0, 0)), Some((0, 10))], false, 2),
+        ([Some((0, 100)), Some((0, 10))], false, 1),
+        ([Some((0, 100)), Some((1, 10))], false, 2),
+        ([Some((0, 10)), Some((0, 10))], false, 1),
+        ([Some((0, 0)), None], false, 2),
+        ([None, Some((0, 10))], false, 2),
+        ([Some((0, 5)), Some((0, 10))], true, 1),
+    ];
+    for ((logs, has_restarted, winner), is_manual) in
+        cases.into_iter().flat_map(|it| [(it, true), (it, false)])
+    {
+        let mut cluster = Cluster::with(3, &[1, 2, 3], "1");
+        (1..=3).for_each(|id| cluster.set(id, BrokerState::Fenced));
+        (1..=2).for_each(|id| cluster.set(id, BrokerState::Serving));
+        for (id, log) in (1..).map(broker).zip(logs) {
+            let Some((epoch, end)) = log else { continue };
+            let leader_epoch = protocol::LeaderEpoch::new(epoch).unwrap();
+            let report = LogEnd {
+                partition: cluster.first().0,
+                broker: id,
+                broker_epoch: cluster.image.broker(id).unwrap().epoch,
+                leader_epoch,
+                begun_epoch: leader_epoch,
+                last_epoch: leader_epoch,
+                tail_start: 0,
+                start: 0,
+                end,
+                is_intact: true,
+            };
+            cluster.controller.leaderless_logs.merge(&cluster.image, id, &[report]);
+        }
+        if has_restarted {
+            cluster.join(2);
+        }
+        if is_manual {
+            cluster.elect(Election::Unclean).unwrap();
+        } else {
+            let set = [(OperationKind::Set, "unclean.leader.election.enable", Some("true"))];
+            cluster.alter(topic("t"), &set).unwrap();
+        }
+        assert_eq!(cluster.first().1.leader, Some(broker(winner)), "{logs:?} {is_manual}");
     }
-    // A partition with a leader keeps its preferred replica.
-    let mut cluster = Cluster::with(3, &[1, 2, 3], "1");
-    cluster.set(1, Fenced);
-    cluster.set(2, Fenced);
-    let replaced = BrokerRecord { directory: [99; 16], ..registration(1) };
-    cluster.register(replaced, Lost::Nothing).unwrap();
-    assert_eq!(*cluster.first().1.replicas, [1, 2, 3].map(broker));
-}
-
-#[test]
-fn unclean_election_avoids_a_replica_whose_directory_was_replaced() {
-    let mut cluster = Cluster::with(2, &[1, 2], "1");
-    let report = |cluster: &mut Cluster, id: u8| {
-        let epoch = cluster.image.broker(broker(1)).unwrap().epoch;
-        let directory = LogDirectory {
-            id: [id; 16],
-            path: "/data".to_owned(),
-            state: Healthy,
-            free_bytes: 1 << 30,
-            total_bytes: 1 << 30,
-            replicas_max: 100,
-            registration: epoch,
-        };
-        let command = DirectoryCommand::Report(vec![directory]);
-        cluster.run(Command::Directory(broker(1), epoch, command));
-    };
-    report(&mut cluster, 1);
-    cluster.set(2, BrokerState::Fenced);
-    cluster.set(1, BrokerState::Fenced);
-    report(&mut cluster, 99);
-    cluster.set(1, BrokerState::Serving);
-    cluster.set(2, BrokerState::Serving);
-    cluster.elect(Election::Unclean).unwrap();
-    assert_eq!(cluster.first().1.leader, Some(broker(2)));
 }

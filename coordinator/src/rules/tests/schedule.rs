@@ -225,17 +225,6 @@ impl Model {
                 it.in_sync.len() < min || it.eligible.is_empty(),
                 "eligible replicas exist although the ISR meets the minimum",
             )?;
-            let directory = |image: &Image, it: BrokerId| image.broker(it).map(|it| it.directory);
-            let mut after_new_disk = (it.replicas.iter().copied())
-                .skip_while(|it| directory(image, *it) == directory(before, *it))
-                .skip(1);
-            let is_outdated = |other| {
-                [&it.in_sync, &it.eligible, &it.adding].iter().all(|all| !all.contains(&other))
-            };
-            ensure(
-                it.leader.is_some() || !after_new_disk.any(is_outdated),
-                "an unclean election would prefer an empty disk",
-            )?;
             let none = Records::new();
             let committed = self.committed.get(&id).unwrap_or(&none);
             for member in it.in_sync.iter().chain(&it.eligible) {

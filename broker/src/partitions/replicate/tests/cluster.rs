@@ -124,6 +124,7 @@ impl Cluster {
             at_start: BTreeMap::new(),
             partitions_max: 100,
             unreachable: Default::default(),
+            leaderless_logs: coordinator::rules::LeaderlessLogs::default(),
         };
         let node = |id: usize| Node {
             id: BrokerId::new(id as i32).expect("a small number"),
