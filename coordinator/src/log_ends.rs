@@ -62,18 +62,27 @@ impl LeaderlessLogs {
         }
     }
 
-    /// Orders the candidates of an unclean election; the highest loses the fewest records. As in
-    /// KIP-966, the newest epoch comes first and then the longest log. A replica without a current
-    /// report ranks below those with records, and above the empty ones.
-    pub(crate) fn rank(&self, image: &Image, id: TopicPartition, broker: BrokerId) -> impl Ord {
-        let current = self.reports.get(&(id, broker)).filter(|(epoch, log)| {
-            leaderless_epoch(image, id, broker) == Some(*epoch)
-                && image.broker(broker).is_some_and(|it| it.epoch == log.broker_epoch)
-        });
-        match current {
-            Some((_, log)) if log.end > 0 => (true, Some((log.leader_epoch, log.end))),
-            Some(_) => (false, None),
-            None => (true, None),
+    /// The candidate whose unclean election loses the fewest records: as in KIP-966, the one with
+    /// the newest epoch and then the longest log. If a report is missing, as from an older release,
+    /// it is the first candidate that is not known to be empty.
+    pub(crate) fn most_complete(
+        &self,
+        image: &Image,
+        id: TopicPartition,
+        candidates: &[BrokerId],
+    ) -> Option<BrokerId> {
+        let report = |broker: BrokerId| {
+            let (epoch, log) = self.reports.get(&(id, broker))?;
+            let is_current = leaderless_epoch(image, id, broker) == Some(*epoch)
+                && image.broker(broker)?.epoch == log.broker_epoch;
+            is_current.then_some((log.end > 0, log.leader_epoch, log.end))
+        };
+        let mut candidates = candidates.iter().copied();
+        if candidates.clone().all(|it| report(it).is_some()) {
+            // `max_by_key` returns the last maximum; reversed, a tie goes to the first candidate.
+            candidates.rev().max_by_key(|it| report(*it))
+        } else {
+            candidates.find(|it| report(*it).is_none_or(|(has_records, ..)| has_records))
         }
     }
 }

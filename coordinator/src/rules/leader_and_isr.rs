@@ -113,10 +113,9 @@ impl Draft<'_> {
             partition.adding.contains(it) && self.image.balancer().move_of(id).is_some()
         };
         let is_active = |it: &BrokerId| self.replica_state(*it, id) == BrokerState::Serving;
-        // `max_by_key` returns the last maximum; reversed, a tie goes to the first replica.
-        let candidates =
-            partition.replicas.iter().rev().copied().filter(|it| is_active(it) && !is_partial(it));
-        candidates.max_by_key(|it| self.controller.leaderless_logs.rank(&self.image, id, *it))
+        let candidates = partition.replicas.iter().filter(|it| is_active(it) && !is_partial(it));
+        let candidates = Vec::from_iter(candidates.copied());
+        self.controller.leaderless_logs.most_complete(&self.image, id, &candidates)
     }
 
     /// Applies `change` to a partition, recomputes its leader and ISR, and adds a record if

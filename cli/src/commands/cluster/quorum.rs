@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::time::Duration;
 
-use client::{Admin, ClientError, Cluster, QuorumMember};
+use client::{Admin, ClientError, Cluster, ErrorCode, QuorumMember};
 use serde_json::json;
 
 use crate::support::error::CliError;
@@ -76,7 +76,11 @@ pub(crate) async fn remove(
 ) -> Result<(), CliError> {
     let admin = Admin::new(cluster);
     let request = async || admin.remove_coordinator(id).await;
-    request().await?;
+    match request().await {
+        // The controller first hands over its role. Older brokers do not wait for its successor.
+        Err(ClientError::Rejected { code: ErrorCode::NotController, .. }) => {}
+        result => result?,
+    }
     let has_left = |quorum: &[QuorumMember]| quorum.iter().all(|it| it.id != id);
     if !wait_for_quorum(cluster, &admin, request, has_left).await? {
         return Err(CliError::Unfinished(format!("coordinator {id} still belongs to the quorum")));

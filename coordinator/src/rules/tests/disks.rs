@@ -196,7 +196,7 @@ fn unclean_election_takes_the_most_complete_log() {
         ([Some((0, 100)), Some((1, 10))], false, 2),
         ([Some((0, 10)), Some((0, 10))], false, 1),
         ([Some((0, 0)), None], false, 2),
-        ([None, Some((0, 10))], false, 2),
+        ([None, Some((0, 10))], false, 1),
         ([Some((0, 5)), Some((0, 10))], true, 1),
     ];
     for ((logs, has_restarted, winner), is_manual) in
