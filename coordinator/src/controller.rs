@@ -23,7 +23,7 @@ use crate::balancing::Balancing;
 use crate::change_log::log_changes;
 use crate::config::CoordinatorConfig;
 use crate::formats::raised_formats;
-use crate::limits::{check_configs, check_records, config_limit};
+use crate::limits::{check_configs, check_records, config_limit, entries};
 use crate::log_ends::{LeaderlessLogs, LogEnds};
 use crate::node::{Node, PendingProposal};
 use crate::rules::{
@@ -39,9 +39,6 @@ const PAUSE_MIN: Duration = Duration::from_millis(500);
 /// Interval between checks for deleted topics to purge. It is long enough for a broker to remove
 /// the previous topic's files and report its new disk state.
 const PURGE_INTERVAL: Duration = Duration::from_secs(3);
-/// Maximum bytes of records per Raft entry. Only changes to all partitions of a broker exceed this,
-/// and any prefix of those is valid on its own.
-const ENTRY_BYTES: usize = 8 << 20;
 /// How long a broker that has registered but sent no heartbeat yet counts as running.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a report of an unreachable broker counts. Brokers repeat it at least every 2.5 s.
@@ -587,21 +584,4 @@ impl Controller {
             tracing::info!(moved, "moved leadership back to the preferred replicas");
         }
     }
-}
-
-/// Splits records into chunks that each fit one Raft entry.
-fn entries(records: &[Record]) -> Vec<&[Record]> {
-    let (mut entries, mut start, mut bytes) = (Vec::new(), 0, 0);
-    for (index, record) in records.iter().enumerate() {
-        let more = record.to_bytes().len();
-        if bytes + more > ENTRY_BYTES && index > start {
-            entries.push(&records[start..index]);
-            (start, bytes) = (index, 0);
-        }
-        bytes += more;
-    }
-    if start < records.len() {
-        entries.push(&records[start..]);
-    }
-    entries
 }

@@ -16,6 +16,26 @@ const CONFIG_BYTES_MAX: usize = 16 << 20;
 const CONFIG_OVERHEAD_BYTES: usize = 256;
 /// The limit on partitions bounds the size of topic configs up to this length.
 const SHORT_VALUE_BYTES: usize = 64;
+/// Maximum bytes of records per Raft entry. Only changes to all partitions of a broker exceed this,
+/// and any prefix of those is valid on its own.
+const ENTRY_BYTES: usize = 8 << 20;
+
+/// Splits records into chunks that each fit one Raft entry.
+pub(crate) fn entries(records: &[Record]) -> Vec<&[Record]> {
+    let (mut entries, mut start, mut bytes) = (Vec::new(), 0, 0);
+    for (index, record) in records.iter().enumerate() {
+        let more = record.to_bytes().len();
+        if bytes + more > ENTRY_BYTES && index > start {
+            entries.push(&records[start..index]);
+            (start, bytes) = (index, 0);
+        }
+        bytes += more;
+    }
+    if start < records.len() {
+        entries.push(&records[start..]);
+    }
+    entries
+}
 
 /// Returns why `records` must not be applied to `image`, given the size of the latest snapshot.
 pub(crate) fn check_records(
