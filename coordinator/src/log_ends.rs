@@ -47,7 +47,8 @@ pub struct LeaderlessLogs {
 }
 
 impl LeaderlessLogs {
-    /// Stores the reports of `broker`, and forgets those of partitions that have changed.
+    /// Stores the reports of `broker`. Removes earlier reports whose partition now has a leader or
+    /// another leader epoch, or no longer has that replica.
     pub(crate) fn merge(&mut self, image: &Image, broker: BrokerId, reports: &[LogEnd]) {
         let all = Arc::make_mut(&mut self.reports);
         if self.pruned_at.replace(image.version()) != Some(image.version()) {

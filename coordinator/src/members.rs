@@ -62,7 +62,8 @@ pub(crate) enum Step {
     TransferLeadership(u64),
 }
 
-/// Pending requests for membership changes. An operator's requests end with the leadership.
+/// Pending requests for membership changes. An operator's requests to add or remove a coordinator
+/// are discarded when this node stops being the Raft leader.
 #[derive(Debug, Default)]
 pub(crate) struct QuorumRequests {
     /// Coordinators that have sent an Identify request with a disk ID or address unknown to the

@@ -69,7 +69,8 @@ impl Connection {
             }
             node.record_contact(identity.disk);
             if known.as_ref() != Some(&member) {
-                // The controller commits an address only after it has connected to it.
+                // Connect to the address that the peer announces: the controller stores it in the
+                // quorum only once that connection works.
                 let is_member = node.state.borrow().members.disks_of(member.id).next().is_some();
                 if is_member || node.requests.borrow().invited.contains(&member.id) {
                     node.links.maintain(&member.address);
@@ -110,7 +111,8 @@ impl Connection {
             node.request_removal(id)
                 .map_err(|why| RequestError::Rejected(ErrorCode::InvalidRequest, why))?;
             if id == self.server.me.id {
-                // This node only transfers the leadership. The sender must ask its successor.
+                // A leader cannot remove itself. It transfers the leadership, and the broker must
+                // send the request again to the new controller.
                 return Err(self.server.not_controller());
             }
         }
