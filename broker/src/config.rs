@@ -140,6 +140,10 @@ pub struct BrokerConfig {
 
 /// The file that permits an empty directory to replace the log directory that had its path.
 pub const REPLACEMENT_FILE: &str = "replacement";
+/// The file in the first log directory that says why the broker lost its id to another directory.
+pub const REPLACED_FILE: &str = "replaced";
+/// The file in the first log directory that permits a replaced broker to take its id back once.
+pub const TAKEOVER_FILE: &str = "takeover";
 
 /// The number of storage shards that a disk with these budgets can serve; `None` if its operations
 /// are not limited. Each shard has a journal of its own, which needs about 1,500 writes a second

@@ -173,6 +173,8 @@ pub(crate) fn check(dir: &Path) -> Result<Report, VerifyError> {
     expected_files.file("directories");
     expected_files.file("directories.tmp");
     expected_files.file("replacement");
+    expected_files.file("replaced");
+    expected_files.file("takeover");
     expected_files.file("unreported-loss");
     expected_files.file("kerberos-replay-cache");
     skip_inactive_journal_sets(&directory, &manifest, &mut expected_files, &mut report)?;

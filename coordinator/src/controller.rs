@@ -27,7 +27,8 @@ use crate::limits::{check_configs, check_records, config_limit, entries};
 use crate::log_ends::{LeaderlessLogs, LogEnds};
 use crate::node::{Node, PendingProposal};
 use crate::rules::{
-    Controller as Rules, Decision, Unreachable, has_tokens_to_purge, topics_to_purge,
+    Controller as Rules, Decision, Unreachable, check_superseded, has_tokens_to_purge,
+    topics_to_purge,
 };
 use crate::state::encode_records;
 
@@ -65,7 +66,7 @@ pub(crate) struct Controller {
     /// When each broker that has sent no heartbeat since then requested its registration.
     registered_at: RefCell<BTreeMap<BrokerId, Nanos>>,
     log_ends: RefCell<LogEnds>,
-    leaderless_logs: RefCell<LeaderlessLogs>,
+    pub(crate) leaderless_logs: RefCell<LeaderlessLogs>,
     /// When each broker last reported that it cannot reach another.
     unreachable: RefCell<BTreeMap<(BrokerId, BrokerId), Nanos>>,
     /// Notified when a session change requires a broker state change.
@@ -155,6 +156,9 @@ impl Controller {
             self.controller_since().ok_or(ControllerError::NotController)?;
             return Ok((self.handle_balancer_request(command), Offset::ZERO));
         }
+        if let Command::Elect { kind: Election::Unclean, .. } = command {
+            self.await_log_ends().await;
+        }
         let _guard = self.command_lock.acquire(1).await;
         self.wait_until_applied().await?;
         self.execute(command).await
@@ -182,12 +186,9 @@ impl Controller {
         self.extend_sessions_after_pause();
         let image = node.state.borrow().image.clone();
         if let Command::RegisterBroker(request) = &command
-            && let Err(error) = self.check_duplicate_registration(&image, &request.broker)
-        {
-            return Ok((Reply::Registered(Err(error)), image.version()));
-        }
-        if let Command::RegisterBroker(request) = &command
-            && let Err(error) = self.claim_endpoints(&image, &request.broker)
+            && let Err(error) = check_superseded(&image, &request.broker)
+                .and_then(|()| self.check_duplicate_registration(&image, &request.broker))
+                .and_then(|()| self.claim_endpoints(&image, &request.broker))
         {
             return Ok((Reply::Registered(Err(error)), image.version()));
         }

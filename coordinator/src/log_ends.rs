@@ -3,11 +3,21 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use metadata::Image;
 use metadata::control::LogEnd;
+use metadata::record::BrokerState;
 use metadata::recovery::awaits_log_ends;
-use protocol::{BrokerId, LeaderEpoch, Offset, TopicPartition};
+use protocol::mutation::{self, Bug};
+use protocol::{BrokerId, LeaderEpoch, Offset, TopicPartition, formats};
+
+use crate::controller::Controller;
+
+/// How long a requested unclean election waits for missing reports. Brokers report every second,
+/// and wait two seconds for the result of a command.
+const REPORTS_TIMEOUT: Duration = Duration::from_millis(1_500);
+const REPORTS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The latest report of each replica of the partitions that wait after a quorum recovery.
 #[derive(Default)]
@@ -73,10 +83,9 @@ impl LeaderlessLogs {
         candidates: &[BrokerId],
     ) -> Option<BrokerId> {
         let report = |broker: BrokerId| {
-            let (epoch, log) = self.reports.get(&(id, broker))?;
-            let is_current = leaderless_epoch(image, id, broker) == Some(*epoch)
-                && image.broker(broker)?.epoch == log.broker_epoch;
-            is_current.then_some((log.end > 0, log.leader_epoch, log.end))
+            let log = self.current(image, id, broker);
+            let log = log.filter(|_| !mutation::on(Bug::LogEndsNotCompared))?;
+            Some((log.end > 0, log.leader_epoch, log.end))
         };
         let mut candidates = candidates.iter().copied();
         if candidates.clone().all(|it| report(it).is_some()) {
@@ -84,6 +93,46 @@ impl LeaderlessLogs {
             candidates.rev().max_by_key(|it| report(*it))
         } else {
             candidates.find(|it| report(*it).is_none_or(|(has_records, ..)| has_records))
+        }
+    }
+
+    /// The report of the broker's running process from the partition's current leader epoch.
+    fn current(&self, image: &Image, id: TopicPartition, broker: BrokerId) -> Option<&LogEnd> {
+        let (epoch, log) = self.reports.get(&(id, broker))?;
+        let is_current = leaderless_epoch(image, id, broker) == Some(*epoch)
+            && image.broker(broker)?.epoch == log.broker_epoch;
+        is_current.then_some(log)
+    }
+
+    /// Whether a partition without a leader lacks the report of one of several running replicas.
+    fn lacks_report(&self, image: &Image) -> bool {
+        let is_running =
+            |id: &&BrokerId| image.broker(**id).is_some_and(|it| it.state == BrokerState::Serving);
+        image.topics().any(|topic| {
+            topic.indexed().any(|(index, it)| {
+                let id = TopicPartition { topic: topic.id, index };
+                let mut running = it.replicas.iter().filter(is_running);
+                it.leader.is_none()
+                    && !awaits_log_ends(it)
+                    && running.clone().count() > 1
+                    && running.any(|broker| self.current(image, id, *broker).is_none())
+            })
+        })
+    }
+}
+
+impl Controller {
+    /// Waits briefly for the reports of brokers that have just started, or just found this
+    /// controller.
+    pub(crate) async fn await_log_ends(&self) {
+        let (world, state) = (&self.node.world, &self.node.state);
+        let deadline = world.now() + REPORTS_TIMEOUT;
+        while world.now() < deadline
+            && self.node.controller_term().is_some()
+            && state.borrow().image.formats() >= formats::BALANCER
+            && self.leaderless_logs.borrow().lacks_report(&state.borrow().image)
+        {
+            world.sleep(REPORTS_POLL_INTERVAL).await;
         }
     }
 }

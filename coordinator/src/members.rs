@@ -58,7 +58,8 @@ pub(crate) enum MembershipChange {
 pub(crate) enum Step {
     /// Propose this change.
     Change(MembershipChange),
-    /// Transfer leadership to this disk, because the leader cannot remove itself.
+    /// Transfer leadership to this disk, because the leader can neither remove itself nor test its
+    /// own address.
     TransferLeadership(u64),
 }
 
@@ -203,9 +204,11 @@ pub(crate) fn next_step(
         }
     }
     // A voter with a wrong address would count as up, although the next leader cannot reach it.
-    let is_reachable =
-        |(disk, it): &(&u64, &Member)| **disk == leader || is_at(**disk, &it.address);
-    requests.applicants.iter().filter(is_reachable).find_map(|(disk, member)| {
+    let is_reachable = |(disk, it): &(&u64, &Member)| match **disk == leader {
+        true => members.voters == [leader],
+        false => is_at(**disk, &it.address),
+    };
+    let change = requests.applicants.iter().filter(is_reachable).find_map(|(disk, member)| {
         if let Some(known) = members.known.get(disk) {
             let moved = known != member && members.voters.contains(disk);
             let (disk, member) = (*disk, member.clone());
@@ -226,7 +229,15 @@ pub(crate) fn next_step(
         (free || invited).then(|| {
             Step::Change(MembershipChange::AddLearner { disk: *disk, member: member.clone() })
         })
-    })
+    });
+    // Only another leader can test the leader's new address. One whose own address is pending would
+    // transfer the leadership back.
+    let has_moved = |disk: &u64| {
+        requests.applicants.get(disk).is_some_and(|it| members.known.get(disk) != Some(it))
+    };
+    let mut successors = members.voters.iter().copied().filter(|_| has_moved(&leader));
+    let can_lead = |disk: &u64| !has_moved(disk) && is_alive(*disk) && matched(*disk) >= commit;
+    change.or_else(|| successors.find(can_lead).map(Step::TransferLeadership))
 }
 
 #[cfg(test)]

@@ -74,6 +74,8 @@ pub(crate) struct Node {
     started_at: Nanos,
     /// Set when a membership change has been applied but no later entry records its commit yet.
     membership_changed: Cell<bool>,
+    /// Until this time, no further leadership transfer is started for a membership change.
+    next_transfer_at: Cell<Nanos>,
     /// The proposal that the controller is waiting for.
     pub(crate) awaited: Cell<Option<PendingProposal>>,
     tick: Duration,
@@ -157,6 +159,7 @@ impl Node {
             last_contact: RefCell::default(),
             started_at: world.now(),
             membership_changed: Cell::new(false),
+            next_transfer_at: Cell::new(world.now()),
             awaited: Cell::new(None),
             tick,
             snapshot_entries,
@@ -467,8 +470,17 @@ impl Node {
                     tracing::info!(change = change.to_string(), "proposed a membership change");
                 }
             }
-            Some(Step::TransferLeadership(disk)) => self.consensus.borrow_mut().transfer(disk),
-            None => return,
+            // Raft accepts no proposals during a transfer, so pause after one that has failed.
+            Some(Step::TransferLeadership(disk))
+                if self.world.now() >= self.next_transfer_at.get() =>
+            {
+                tracing::info!(
+                    "transferring the leadership, so that another coordinator can remove this one or test its new address"
+                );
+                self.next_transfer_at.set(self.world.now() + self.tick * LIVENESS_TICKS);
+                self.consensus.borrow_mut().transfer(disk);
+            }
+            Some(Step::TransferLeadership(_)) | None => return,
         }
         self.process_effects();
     }

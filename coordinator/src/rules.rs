@@ -36,6 +36,7 @@ mod reachability;
 mod reassign;
 mod recovery;
 mod restore;
+mod retention;
 mod scram;
 mod seed;
 mod tiering;
@@ -44,6 +45,7 @@ mod topics;
 
 pub use acls::ACLS_MAX;
 pub(crate) use balancing::BalancerAction;
+pub(crate) use brokers::check_superseded;
 pub use deleted_topics::topics_to_purge;
 pub use quotas::QUOTAS_MAX;
 pub use reachability::Unreachable;
@@ -107,6 +109,10 @@ impl Controller {
             }
             Command::ReportDiskState { broker, epoch, state } => {
                 draft.set_disk_state(broker, epoch, state);
+                Reply::Noted
+            }
+            Command::ReportRetention(broker, defaults) => {
+                draft.set_retention_defaults(broker, defaults);
                 Reply::Noted
             }
             Command::AddPartitions(topics, mode) => {

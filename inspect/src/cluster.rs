@@ -42,8 +42,8 @@ pub fn is_internal_topic(topic: &str) -> bool {
 pub struct ClusterReport {
     /// The offset of the first metadata record that the reporting broker has not applied.
     pub metadata_offset: i64,
-    /// The quorum as the controller reports it. Without a controller, the coordinators in the
-    /// reporting broker's configuration.
+    /// The quorum as the controller reports it. Without a controller, the coordinators that the
+    /// reporting broker last knew.
     pub coordinators: Vec<CoordinatorStatus>,
     /// Whether the brokers do not describe their quorum, as with ZooKeeper or a hosted service.
     #[serde(skip)]
@@ -61,6 +61,10 @@ pub struct ClusterReport {
     /// The controller's `default.replication.factor`; `None` if the controller has not reported it.
     #[serde(default)]
     pub default_replication_factor: Option<usize>,
+    /// The retention defaults on which the brokers' configuration files disagree, each with the ids
+    /// of the brokers whose files would keep less data than another's.
+    #[serde(default)]
+    pub retention_mismatches: Vec<(String, Vec<i32>)>,
     /// The state of the partitions.
     pub partitions: PartitionSummary,
 }

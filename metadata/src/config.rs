@@ -51,6 +51,7 @@ mod group_table;
 mod layers;
 mod number;
 mod offset_reset;
+mod retention;
 mod start;
 mod tiering;
 mod topic_config;
@@ -62,6 +63,7 @@ pub use broker_table::BROKER_CONFIGS;
 pub use group_table::GROUP_CONFIGS;
 pub use layers::{DescribedConfig, DescribedSynonym, Layers};
 pub use offset_reset::offset_reset_back_ms;
+pub use retention::{RETENTION_DEFAULTS, retention_defaults, retention_mismatches};
 pub use start::{CONTROLLER_SETTINGS, Role, StartupSettings, validate_startup_settings};
 pub use tiering::{
     REMOTE_DELETE_ON_DISABLE, REMOTE_STORAGE_ENABLE, TieringConfig, check_tiering, is_set,

@@ -158,6 +158,8 @@ pub enum Command {
     Link(String, crate::links::LinkCommand),
     /// Change delegation tokens.
     Token(crate::tokens::TokenCommand),
+    /// Store the [`crate::config::RETENTION_DEFAULTS`] of a broker's configuration file.
+    ReportRetention(BrokerId, ConfigMap),
 }
 
 impl Command {
@@ -169,6 +171,7 @@ impl Command {
             Self::AlterInSync(AlterInSync { broker, .. })
             | Self::ReportLoad(LoadReport { broker, .. })
             | Self::RecoverReplicas(broker, _)
+            | Self::ReportRetention(broker, _)
             | Self::Directory(broker, ..)
             | Self::AllocateProducerIds(broker)
             | Self::SetBrokerState { broker, .. }
@@ -197,6 +200,7 @@ impl Command {
             | Self::CreateAcls(_)
             | Self::AlterQuotas(..)
             | Self::DescribeSettings
+            | Self::ReportRetention(..)
             | Self::DescribeBalancer(_)
             | Self::Balancer(_)
             | Self::SetMemberKey(_) => true,

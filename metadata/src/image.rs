@@ -49,6 +49,7 @@ pub struct Image {
     deleted: Rc<BTreeMap<TopicId, DeletedTopic>>,
     /// The brokers whose disk is not healthy.
     disk_states: Rc<BTreeMap<BrokerId, DiskState>>,
+    retention_defaults: Rc<BTreeMap<BrokerId, ConfigMap>>,
     markers: SortedMap<markers::MarkerKey, crate::record::DeferredMarker>,
     boundaries: SortedMap<boundaries::BoundaryKey, crate::record::LogBoundary>,
     /// The former names of restored topics.
@@ -127,6 +128,11 @@ impl Image {
     /// Returns the offset of the next metadata record. All earlier records are applied.
     pub fn version(&self) -> Offset {
         self.version
+    }
+
+    /// The [`crate::config::RETENTION_DEFAULTS`] of each registered broker that has reported them.
+    pub fn retention_defaults(&self) -> &BTreeMap<BrokerId, ConfigMap> {
+        &self.retention_defaults
     }
 
     /// The credentials of all users.

@@ -110,6 +110,13 @@ pub enum Record {
         /// The new state.
         state: DiskState,
     },
+    /// A broker reported the defaults in its configuration file that decide when data is deleted.
+    RetentionDefaults {
+        /// The broker id.
+        broker: BrokerId,
+        /// The value of each of [`crate::config::RETENTION_DEFAULTS`].
+        defaults: crate::image::ConfigMap,
+    },
     /// A config override was set.
     ConfigSet {
         /// The resource that the config belongs to.
@@ -289,6 +296,7 @@ impl Record {
             Self::Balancer(_) | Self::Directory(_) => formats::BALANCER,
             Self::Link(_) => formats::LINKS,
             Self::Token(_) => formats::DELEGATION_TOKENS,
+            Self::RetentionDefaults { .. } => formats::RETENTION_DEFAULTS,
             Self::ReplicaRemoved { .. } => formats::REMOVED_REPLICAS,
             Self::MarkerDeferred(_)
             | Self::LogBoundary(_)

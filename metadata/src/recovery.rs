@@ -196,7 +196,12 @@ pub fn first_image(
     let mut records = Vec::new();
     for record in image.snapshot() {
         records.push(match record {
-            Record::BrokerRegistered(it) if lost_brokers.contains(&it.broker) => continue,
+            Record::BrokerRegistered(BrokerRecord { broker, .. })
+            | Record::RetentionDefaults { broker, .. }
+                if lost_brokers.contains(&broker) =>
+            {
+                continue;
+            }
             Record::BrokerRegistered(it) => {
                 Record::BrokerRegistered(BrokerRecord { state: BrokerState::Fenced, ..it })
             }

@@ -54,8 +54,11 @@ pub const DELEGATION_TOKENS: i16 = 10;
 /// From this level on, the checkpoint of a compacted partition's snapshot has its removal offset.
 pub const SNAPSHOT_REMOVAL_OFFSET: i16 = 11;
 
+/// From this level on, the metadata holds the retention defaults of each broker's file.
+pub const RETENTION_DEFAULTS: i16 = 12;
+
 /// The highest level that this release supports.
-pub const NEWEST: i16 = SNAPSHOT_REMOVAL_OFFSET;
+pub const NEWEST: i16 = RETENTION_DEFAULTS;
 
 /// A description of each level, for operators.
 pub const LEVELS: &[(i16, &str)] = &[
@@ -94,6 +97,10 @@ pub const LEVELS: &[(i16, &str)] = &[
         SNAPSHOT_REMOVAL_OFFSET,
         "snapshots of compacted topics record which tombstones they may lack; each is copied \
          again in full",
+    ),
+    (
+        RETENTION_DEFAULTS,
+        "if the brokers' files have different retention defaults, all brokers apply the longest",
     ),
 ];
 

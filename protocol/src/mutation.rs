@@ -208,6 +208,12 @@ bugs! {
     TableWriterNotFenced,
     /// A table continues from its entry although its version hint is newer.
     TableHintIgnored,
+    /// A broker deletes by the retention in its own file, although the others keep more.
+    OwnRetentionApplied,
+    /// The old host of a broker can take the id back from its replacement.
+    ReplacedHostRegisters,
+    /// An unclean election takes the first running replica, however short its log is.
+    LogEndsNotCompared,
     /// Every produced batch is copied once more. Only `ci/instructions` detects this.
     ExtraRecordCopy,
 }

@@ -16,7 +16,7 @@ use crate::machines::{
     BROKERS, COORDINATORS, ClusterNode, Machines, all_nodes, brokers, coordinators,
 };
 use crate::mix::pick;
-use crate::{damage, disks, operator, replicas};
+use crate::{damage, disks, operator, replaced_hosts, replicas};
 
 /// Shutdown timeout: longer than a broker's combined waits for leadership transfer, clients and
 /// shards.
@@ -208,6 +208,11 @@ impl FaultInjector {
                 disks::harm_one_disk(self, fault, broker).await;
             }
             Fault::FillAllDisks => disks::fill_all_disks(self).await,
+            Fault::ReplaceDisk
+                if self.machines.sim.seed() % 2 == 1 && self.machines.log_dirs.len() == 1 =>
+            {
+                replaced_hosts::return_old_host(self, broker).await;
+            }
             Fault::ReplaceDisk => self.replace_disk(broker).await,
             Fault::ReplaceCoordinatorsDisk => self.replace_disk(coordinator).await,
             Fault::SwapDisks => self.swap_disks(broker, next(1)).await,

@@ -117,6 +117,10 @@ pub(crate) struct Machines {
     pub(crate) racks: &'static str,
     /// Broker settings that replace the defaults.
     pub(crate) settings: Vec<(&'static str, u64)>,
+    /// A broker whose file, unlike the others', has defaults that would delete nearly everything.
+    pub(crate) with_short_retention: Option<ClusterNode>,
+    /// The brokers' list of coordinators, if it is not the quorum's.
+    pub(crate) listed_coordinators: Option<Vec<ClusterNode>>,
     /// Each broker's start count and most recent shard count.
     starts: Rc<RefCell<BTreeMap<u8, (usize, usize)>>>,
     /// The results of nodes that exited without being killed.
@@ -146,6 +150,8 @@ impl Machines {
             storage_shards: Rc::default(),
             ring_file_bytes: tiny().ring_file_bytes,
             settings: Vec::new(),
+            with_short_retention: None,
+            listed_coordinators: None,
             racks: "",
             only_coordinator: None,
             log_dirs: &["/data"],
@@ -227,9 +233,15 @@ impl Machines {
                     let count = machines.next_shards(id) + machines.log_dirs.len() - 1;
                     let shards = machines.sim.shards(member.machine(), count);
                     let mut config = broker_config(id, count);
-                    if let Some(id) = machines.only_coordinator {
+                    let only =
+                        machines.only_coordinator.map(|id| vec![ClusterNode::Coordinator(id)]);
+                    if let Some(listed) = only.or(machines.listed_coordinators.clone()) {
                         config.membership.coordinators =
-                            vec![ClusterNode::Coordinator(id).address(QUORUM).to_string()];
+                            listed.iter().map(|it| it.address(QUORUM).to_string()).collect();
+                    }
+                    if machines.with_short_retention == Some(member) {
+                        let names = ["log.retention.ms", "log.retention.bytes"];
+                        config.kafka_settings.extend(names.map(|it| (it.into(), "1".into())));
                     }
                     config.log_dirs = machines.log_dirs.iter().map(Into::into).collect();
                     config.tuning.moves_at_random = machines.moves_at_random;

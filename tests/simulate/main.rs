@@ -35,6 +35,7 @@ mod operator;
 #[cfg(test)]
 mod outages;
 mod recovery;
+mod replaced_hosts;
 mod replicas;
 mod schedule;
 mod script;

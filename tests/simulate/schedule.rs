@@ -19,7 +19,7 @@ use crate::load::{
     Load, REDRIVE_TOPIC, Role, SHARE_GROUP, Writer, check_health, connect, create_limits_topic,
     create_topic,
 };
-use crate::machines::{Machines, all_nodes};
+use crate::machines::{ClusterNode, Machines, all_nodes};
 use crate::mix::{Mix, pick};
 use crate::tokens::TokenUser;
 use crate::witness::Witness;
@@ -122,6 +122,8 @@ async fn simulate_cluster(sim: Sim, world: World, only: String) -> Totals {
     machines.has_authorization = sim.seed() % 8 == 6;
     machines.changes_storage_shards = machines.changes_shards && sim.seed() % 7 == 3;
     machines.has_tokens = sim.seed() % 8 == 2 && !machines.is_before_disk_states;
+    let has_short_retention = sim.seed() % 13 < 3 && !machines.is_before_disk_states;
+    machines.with_short_retention = has_short_retention.then_some(ClusterNode::Broker(1));
     directories::configure(&mut machines);
     let rotations = Rc::new(Cell::new(0));
     if machines.has_authorization {

@@ -1,4 +1,5 @@
-"""The cluster under test: three `corelog server` nodes, and sometimes a fourth with only a broker.
+"""The cluster under test: three `corelog server` nodes, and sometimes a fourth with only a broker
+or a fifth with only a coordinator.
 
 The test has a network namespace of its own, so addresses and ports are fixed. Each node runs with
 its own group id, by which iptables marks the connections that the node opens.
@@ -19,7 +20,7 @@ from launcher import Node
 from report import until
 
 QUORUM = (1, 2, 3)
-EXTRA_NODE = 4
+EXTRA_NODE, EXTRA_COORDINATOR = 4, 5
 WITH_TWO_DISKS = (2, 3)
 KAFKA_PORT, NATIVE_PORT, COORDINATOR_PORT, ADMIN_PORT, REGISTRY_PORT = 9092, 9192, 9292, 9644, 8081
 CATALOG_PORT, SASL_PORT = 8181, 9093
@@ -57,11 +58,19 @@ DEFAULTS = {
 LIMITS = {"group-offsets-bytes": 20_000, "group-members-bytes": 20_000}
 
 
+# Each node has two hosts, which replace each other. These nodes are on their second one.
+ON_SECOND_HOST = set()
+
+
 def address(node_id):
-    return f"127.0.0.{10 + node_id}"
+    return f"127.0.{int(node_id in ON_SECOND_HOST)}.{10 + node_id}"
 
 
-BOOTSTRAP = ",".join(f"{address(it)}:{KAFKA_PORT}" for it in QUORUM)
+def member(node_id):
+    return f"{node_id}@{address(node_id)}:{COORDINATOR_PORT}"
+
+
+BOOTSTRAP = ",".join(f"127.0.{host}.{10 + it}:{KAFKA_PORT}" for host in (0, 1) for it in QUORUM)
 
 
 def iptables(rule):
@@ -80,21 +89,23 @@ class Server(Node):
         self.shards, self.storage_shards, self.is_wanted = 2, 2, False
         iptables(f"-t mangle -A OUTPUT -p tcp --syn -m owner "
                  f"--gid-owner {FIRST_GROUP_ID + node_id} -j CONNMARK --set-mark {node_id}")
-        (cluster.work / f"node-{node_id}.toml").write_text(f"""{cluster.settings}
-            [[listeners]]
-            name = "SASL"
-            address = "{address(node_id)}:{SASL_PORT}"
-            protocol = "SASL_PLAINTEXT"
-            mechanisms = ["GSSAPI", "SCRAM-SHA-512"]
-            kerberos = {{ keytab = "{cluster.keytab}", realm = "{REALM}" }}""")
 
     def start(self):
+        # The other brokers' files must override the extra node's retention.
+        retention = '"log.retention.bytes" = 1\n' if self.id == EXTRA_NODE else ""
+        (self.cluster.work / f"node-{self.id}.toml").write_text(f"""{self.cluster.settings}{retention}
+            [[listeners]]
+            name = "SASL"
+            address = "{address(self.id)}:{SASL_PORT}"
+            protocol = "SASL_PLAINTEXT"
+            mechanisms = ["GSSAPI", "SCRAM-SHA-512"]
+            kerberos = {{ keytab = "{self.cluster.keytab}", realm = "{REALM}" }}""")
         ports = {"kafka": KAFKA_PORT, "native": NATIVE_PORT, "admin": ADMIN_PORT,
                  "registry": REGISTRY_PORT, "iceberg": CATALOG_PORT}
         flags = {
             "id": self.id, "dir": self.directory, "config": self.cluster.work / f"node-{self.id}.toml",
             "log-dirs": ",".join(map(str, self.log_dirs)),
-            "quorum": ",".join(f"{it}@{address(it)}:{COORDINATOR_PORT}" for it in QUORUM),
+            "quorum": ",".join(map(member, QUORUM)),
             "rack": f"rack-{self.id}", "shards": self.shards, "memory": "64MiB",
             "storage-shards": self.storage_shards, "object-storage": self.cluster.object_store,
             **{name: f"{address(self.id)}:{port}" for name, port in ports.items()},
@@ -138,7 +149,10 @@ class Cluster:
         for name in "token.keys", "password":
             (work / name).write_text(os.urandom(16).hex())
         self.settings = (f'{settings}\ndelegation-token-key-file = "token.keys"\nusers.alice.password-file = "password"\n'
-                         f"[defaults]\n{defaults}[limits]\n{limits}")
+                         f"[limits]\n{limits}[defaults]\n{defaults}")
+        (work / "coordinator.toml").write_text(
+            f'[defaults]\n{defaults}"default.replication.factor" = 3\n"min.insync.replicas" = 2\n')
+        self.extra_coordinator = Node(binary, [], work / f"node-{EXTRA_COORDINATOR}.log")
         subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
         self.realm = Realm(work / "realm")
         self.keytab = self.realm.add("kafka/localhost", "broker.keytab")
@@ -154,6 +168,15 @@ class Cluster:
             self.insist("topic", "create", topic, f"-p{count}", "-r3", "--if-not-exists", *settings)
         self.insist("group", "alter", "share", "--set=share.auto.offset.reset=earliest",
                     "--set=share.delivery.count.limit=10")
+
+    def start_extra_coordinator(self):
+        """Starts it with an empty directory."""
+        shutil.rmtree(directory := self.work / "coordinator", ignore_errors=True)
+        self.extra_coordinator.arguments = [
+            "coordinator", f"--id={EXTRA_COORDINATOR}", f"--dir={directory}", f"--config={self.work}/coordinator.toml",
+            f"--listen={address(EXTRA_COORDINATOR)}:{COORDINATOR_PORT}",
+            f"--quorum={','.join(map(member, (*QUORUM, EXTRA_COORDINATOR)))}"]
+        self.extra_coordinator.start()
 
     def run(self, *arguments, timeout=60, stdin=""):
         """Runs a CLI command, which may fail during a fault. Failures go to standard error."""

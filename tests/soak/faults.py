@@ -10,17 +10,19 @@ import signal
 import time
 from contextlib import ExitStack, contextmanager
 
-from cluster import ALL_TOPICS, EXTRA_NODE, NATIVE_PORT, address, iptables
+from cluster import (ALL_TOPICS, EXTRA_COORDINATOR, EXTRA_NODE, NATIVE_PORT, ON_SECOND_HOST, QUORUM, address,
+                     iptables, member)
+from launcher import Node
 from report import until
 
 # With three replicas, writes must continue during one of these.
 TOLERATED = ("kill", "stop", "pause", "isolate", "cut_link", "drop_incoming", "drop_outgoing",
              "reject_connections", "close_replication_port", "fail_disk", "kill_services")
 ON_ONE_NODE = (*TOLERATED, "crash_loop", "reshard", "lose_disk", "block_connections",
-               "drop_responses", "exhaust_descriptors")
+               "drop_responses", "exhaust_descriptors", "replace_host")
 # These involve every node, so they start before a fault on one node and end after it.
 ON_CLUSTER = ("kill_all", "reassign", "lower_replication_factor", "add_or_remove_broker",
-              "rotate_key", "move_between_disks")
+              "rotate_key", "move_between_disks", "change_quorum")
 NAMES = ON_ONE_NODE + ON_CLUSTER
 # How long a fault lasts, in seconds. Most exceed delete.retention.ms.
 DURATIONS = (1, 3, 8, 12, 20)
@@ -44,6 +46,8 @@ def dropping(matches):
 class Faults:
     def __init__(self, cluster, report, random):
         self.cluster, self.report, self.random = cluster, report, random
+        # The replaced nodes of this round, each with the arguments of its old host.
+        self.old_hosts = []
 
     def run(self, names, seconds):
         """Injects one or two faults at a time. Every kind occurs once before any is repeated."""
@@ -51,9 +55,14 @@ class Faults:
         while time.monotonic() < end:
             remaining = remaining or self.random.sample(names, len(names))
             count = min(len(remaining), self.random.choice([1, 2, 2]))
+            # Together, these could destroy the disks of two coordinators.
+            if {"lose_disk", "replace_host"} == set(remaining[-2:]):
+                count = 1
             self.inject([remaining.pop() for _ in range(count)])
             healed = time.monotonic()
             self.cluster.await_health()
+            while self.old_hosts:
+                self.return_old_host(*self.old_hosts.pop())
             self.report.await_progress("after the faults were healed")
             self.report.log(f"recovered after {time.monotonic() - healed:.0f} s")
 
@@ -130,6 +139,57 @@ class Faults:
         time.sleep(self.random.choice([0, 4]))
         node.start()
         yield
+
+    @contextmanager
+    def replace_host(self, node):
+        """The node gets empty directories and another address. No other node is restarted for it."""
+        node.kill()
+        for path in node.log_dirs:
+            path.rename(f"{path}-old")
+        config = self.cluster.work / f"node-{node.id}.toml"
+        renames = {str(it): f"{it}-old" for it in node.log_dirs} | {str(config): str(config.copy(f"{config}-old"))}
+        pattern = "|".join(map(re.escape, renames))
+        self.old_hosts.append((node, [re.sub(pattern, lambda it: renames[it[0]], str(it)) for it in node.arguments]))
+        ON_SECOND_HOST.symmetric_difference_update({node.id})
+        time.sleep(self.random.choice([0, 4]))
+        node.start()
+        yield
+
+    def return_old_host(self, node, arguments):
+        """Starts the old host twice while the new one is down. It must refuse both times."""
+        node.kill()
+        time.sleep(4)
+        old = Node(node.binary, arguments, self.cluster.work / f"old-host-{node.id}.log")
+        for _ in range(2):
+            old.log.unlink(missing_ok=True)
+            old.start()
+            try:
+                until("the old host to exit", lambda: old.process.poll() is not None)
+            finally:
+                old.kill()
+            if "this broker was replaced" not in (log := old.log.read_text()):
+                self.report.anomaly("an old host was not rejected", log[-400:])
+        for path in node.log_dirs:
+            shutil.rmtree(f"{path}-old")
+        node.start()
+        self.cluster.await_health()
+
+    @contextmanager
+    def change_quorum(self, _node):
+        """A fourth coordinator votes during the round, sometimes in the place of another."""
+        cluster = self.cluster
+        cluster.start_extra_coordinator()
+        cluster.insist("cluster", "add-coordinator", member(EXTRA_COORDINATOR))
+        if removed := self.random.choice([None, *QUORUM]):
+            self.report.log(f"  in the place of coordinator {removed}")
+            cluster.insist("cluster", "remove-coordinator", removed)
+        yield
+        if removed:
+            cluster.insist("cluster", "add-coordinator", member(removed))
+        cluster.insist("cluster", "remove-coordinator", EXTRA_COORDINATOR)
+        if cluster.extra_coordinator.process.poll() is not None:
+            self.report.anomaly("node exited", f"node {EXTRA_COORDINATOR}")
+        cluster.extra_coordinator.stop()
 
     @contextmanager
     def fail_disk(self, node):

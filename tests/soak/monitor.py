@@ -102,10 +102,10 @@ class Monitor(threading.Thread):
     def check_logs(self):
         """Reports panics, and counts the distinct warnings and errors in warnings.txt."""
         distinct = Counter()
-        for node in self.cluster.nodes.values():
+        for node in *self.cluster.nodes.values(), self.cluster.extra_coordinator:
             for line in node.log.read_text(errors="replace").splitlines() if node.process else ():
                 if "panicked" in line:
-                    self.report.anomaly("panic", f"node {node.id}: {line}")
+                    self.report.anomaly("panic", f"{node.log.stem}: {line}")
                 elif found := re.search(r" (WARN|ERROR) .*?(?= \w+=|$)", line):
                     distinct[re.sub(r"\d+", "N", found[0])] += 1
         lines = (f"{count:6}{line}\n" for line, count in sorted(distinct.items()))

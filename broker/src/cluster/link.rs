@@ -34,6 +34,7 @@ use crate::shard::limits::{self, Limit};
 use crate::shard::quota::{self, Quota};
 use crate::shard::view::MetadataChange;
 use crate::shard::{Shard, ShardGone};
+use addresses::CoordinatorAddresses;
 use command_limits::CommandLimits;
 use connection::ControllerConnection;
 use lease::{FENCED_AFTER, LeadershipLease};
@@ -41,6 +42,7 @@ use new_replicas::NewReplicas;
 use persisted_state::PersistedState;
 use tail::{MetadataTail, MetadataUpdate};
 
+mod addresses;
 mod command_limits;
 mod connection;
 pub(crate) mod disk;
@@ -65,8 +67,6 @@ const METADATA_MAX_BYTES: u32 = 4 << 20;
 const LOG_CREATION_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a command is retried while no controller is available.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(15);
-/// Backoff before retrying a failed write of the cluster state to the manifest.
-const WRITE_RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// Delay between two attempts.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// For this long after the last response, a failed heartbeat is repeated after `RETRY_BACKOFF`.
@@ -122,7 +122,9 @@ impl ControllerLink {
         membership: &Membership,
         directory: [u8; 16],
     ) -> Result<Rc<Self>, ChangeError> {
-        let connection = |purpose| ControllerConnection::new(shard, membership, purpose);
+        let addresses = Rc::new(CoordinatorAddresses::new(&membership.coordinators));
+        let connection =
+            |purpose| ControllerConnection::new(shard, membership, &addresses, purpose);
         let changes = f64::from(shard.config.limits.partition_changes_per_second);
         let link = Rc::new(Self {
             requests: connection("requests"),
@@ -155,6 +157,7 @@ impl ControllerLink {
                 tracing::error!(%error, "failed to apply cluster metadata");
             }
         });
+        shard.world.spawn(TaskClass::Background, Rc::clone(&link).follow_quorum(Rc::clone(shard)));
         Ok(link)
     }
 
@@ -243,29 +246,6 @@ impl ControllerLink {
             self.confirm_metadata(shard);
         }
         Ok(())
-    }
-
-    /// Persists the format level and registration before the metadata is applied. Retries on
-    /// failure, because a full disk may free up.
-    async fn persist_cluster_state(
-        &self,
-        shard: &Rc<Shard>,
-        tail: &MetadataTail,
-    ) -> Result<(), ChangeError> {
-        loop {
-            let result = self.persisted.update(shard, tail.image(), Some(self.record.broker)).await;
-            match result {
-                Err(error @ (ChangeError::Formats(_) | ChangeError::QuorumRecovered)) => {
-                    shard.fail(&error);
-                    return Err(error);
-                }
-                Err(error) if !shard.is_stopping() => {
-                    tracing::error!(%error, "failed to persist cluster state; retrying");
-                    shard.world.sleep(WRITE_RETRY_BACKOFF).await;
-                }
-                noted => return noted,
-            }
-        }
     }
 
     fn set_applied(&self, version: Offset) {

@@ -3,6 +3,7 @@
 mod internal_replicas;
 mod load;
 mod log_ends;
+mod retention;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -30,10 +31,11 @@ pub(crate) async fn before_serving(shard: &Rc<Shard>) {
     }
 }
 
-/// Fetches the controller's settings once, and starts the tasks. `is_new` is true at the first
+/// Exchanges settings with the controller once, and starts the tasks. `is_new` is true at the first
 /// start with this data directory.
 pub(crate) async fn start(shard: &Rc<Shard>, is_new: bool) {
     refresh_controller_settings(shard).await;
+    retention::report(shard).await;
     let (world, here) = (&shard.world, Rc::clone(shard));
     world.spawn(TaskClass::Background, async move {
         while !here.is_stopping() {
@@ -46,6 +48,7 @@ pub(crate) async fn start(shard: &Rc<Shard>, is_new: bool) {
     world.spawn(TaskClass::Background, log_ends::report_leaderless(Rc::clone(shard)));
     world.spawn(TaskClass::Serve, internal_replicas::maintain(Rc::clone(shard), is_new));
     super::moves::start(shard);
+    world.spawn(TaskClass::Background, retention::maintain(Rc::clone(shard)));
     world.spawn(TaskClass::Background, load::report(Rc::clone(shard)));
     world.spawn(TaskClass::Background, check_advertised_address(Rc::clone(shard)));
 }

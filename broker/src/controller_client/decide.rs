@@ -49,6 +49,9 @@ pub(crate) enum ChangeError {
          'corelog cluster recover'; see docs/user/runbooks/backup-and-restore.md"
     )]
     RolledBack,
+    /// Another data directory has taken over this broker's id, as the text describes.
+    #[error("this broker was replaced: {0}; see docs/user/runbooks/replace-host.md")]
+    Replaced(String),
     /// The broker is shutting down.
     #[error("the broker is stopping")]
     Stopping,
@@ -86,6 +89,7 @@ fn to_api_error(error: &ChangeError) -> CommandError {
         | ChangeError::QuorumRecovered
         | ChangeError::SupersededController
         | ChangeError::RolledBack
+        | ChangeError::Replaced(_)
         | ChangeError::Stopping => ErrorCode::NotController,
         ChangeError::Inconsistent(_) | ChangeError::Directory(_) | ChangeError::Formats(_) => {
             ErrorCode::KafkaStorageError

@@ -147,6 +147,7 @@ fn throttled_reply(command: &Command, wait: Duration) -> Option<Reply> {
         | Command::SetMemberKey(_)
         | Command::RotateMemberKey(_)
         | Command::ReportLoad(_)
+        | Command::ReportRetention(..)
         | Command::DescribeBalancer(_)
         | Command::Balancer(_)
         | Command::RecoverReplicas(..)

@@ -78,8 +78,21 @@ pub(crate) fn serve(
     let sections = serve::ServiceSections::of(&file);
     let mut config = serve::merge(&args.serve, file, id, membership)?;
     logs::starting(role, id.get().into(), &config.dir);
+    check_not_replaced(&config)?;
     advertised::check(&config, true)?;
     let services = args.serve.bind_services(&sections, &config, false)?;
     before_start(&mut config)?;
     serve::run(config, services)
+}
+
+/// Runs before a coordinator in the same process starts, because that could take its id back too.
+fn check_not_replaced(config: &BrokerConfig) -> Result<(), CliError> {
+    let file = config.log_dirs()[0].join(broker::config::REPLACED_FILE);
+    let Ok(reason) = std::fs::read_to_string(&file) else { return Ok(()) };
+    Err(CliError::Unfinished(format!(
+        "{reason}. To use this directory anyway and give up the other one's records, stop the \
+         other broker and rename {} to '{}'",
+        file.display(),
+        broker::config::TAKEOVER_FILE
+    )))
 }

@@ -3,6 +3,7 @@
 mod disks;
 mod links;
 mod report;
+mod retention;
 mod tables;
 #[cfg(test)]
 mod tests;
@@ -211,6 +212,7 @@ impl ClusterHealth {
         health.check_connections(&report.failed_connections);
         health.check_missing_brokers(report.default_replication_factor);
         health.check_partitions();
+        health.check_retention(&report.retention_mismatches);
         health
     }
 

@@ -55,8 +55,9 @@ fn next_step_matches_the_table() {
     let vote = |name: &str| Some(Step::Change(MembershipChange::Promote { disk: disk(name) }));
     let remove = |name: &str| Some(Step::Change(MembershipChange::Remove { disk: disk(name) }));
     let elsewhere = |name: &str| Member { address: "new:1".to_owned(), ..member(id(disk(name))) };
-    let moves = |name: &str| QuorumRequests {
-        applicants: [(disk(name), elsewhere(name))].into(),
+    let transfer = |name: &str| Some(Step::TransferLeadership(disk(name)));
+    let moves = |names: &str| QuorumRequests {
+        applicants: names.split(' ').map(|name| (disk(name), elsewhere(name))).collect(),
         ..QuorumRequests::default()
     };
     let moved = |name: &str| {
@@ -94,9 +95,18 @@ fn next_step_matches_the_table() {
         ((three, "", "", ""), unreachable(moves("2a")), None),
         ((three, "", "", ""), unreachable(invited("4a")), None),
         ((three, "", "3a", ""), unreachable(applies("3b")), None),
+        // The leader's own address is committed by the next leader, if there can be one.
+        ((three, "", "", ""), applies("1a"), None),
+        ((three, "", "", ""), moves("1a"), transfer("2a")),
+        ((three, "", "", "2a"), moves("1a"), transfer("3a")),
+        ((three, "", "2a", "3a"), moves("1a"), None),
+        ((three, "", "", ""), moves("1a 3a"), moved("3a")),
+        ((three, "", "", ""), unreachable(moves("1a 2a")), transfer("3a")),
+        ((three, "", "", ""), unreachable(moves(three)), None),
+        (("1a", "", "", ""), moves("1a"), moved("1a")),
         // Removal.
         ((three, "", "", ""), leaving(2), remove("2a")),
-        ((three, "", "", "2a"), leaving(1), Some(Step::TransferLeadership(disk("3a")))),
+        ((three, "", "", "2a"), leaving(1), transfer("3a")),
         ((three, "", "2a 3a", ""), leaving(1), None),
         (("1a", "", "", ""), leaving(1), None),
         // The remaining voters must have a majority.

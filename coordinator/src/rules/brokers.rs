@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use metadata::Image;
 use metadata::balancer::BalancerRecord;
 use metadata::config::broker_key;
 use metadata::control::{Lost, Registration};
@@ -29,6 +30,41 @@ pub(super) fn clock_epoch(now_ms: i64) -> LeaderEpoch {
     i32::try_from(seconds).ok().and_then(LeaderEpoch::new).unwrap_or_default()
 }
 
+/// Rejects a directory that had the broker id before another directory took it over, if it is on
+/// another host, or if the other directory has records that no other broker has. The registration
+/// would give up that directory's replicas.
+///
+/// A broker that started once without its disk may thus return to it. An operator overrides the
+/// check by making the broker send the epoch 0 of a new directory.
+pub(crate) fn check_superseded(image: &Image, request: &BrokerRecord) -> Result<(), CommandError> {
+    let broker = request.broker;
+    let Some(known) = image.broker(broker).filter(|it| it.directory != request.directory) else {
+        return Ok(());
+    };
+    if request.epoch <= 0
+        || request.epoch > known.served
+        || mutation::on(Bug::ReplacedHostRegisters)
+    {
+        return Ok(());
+    }
+    let hosts =
+        |it: &BrokerRecord| BTreeSet::from_iter(it.endpoints.iter().map(|it| it.host.clone()));
+    let is_only_copy = |it: &super::Partition| {
+        let mut complete = it.in_sync.iter().chain(&it.eligible).peekable();
+        complete.peek().is_some() && complete.all(|it| *it == broker)
+    };
+    let mut topics = image.topics().chain(image.deleted_topics().map(|it| &it.topic));
+    let reason = if hosts(known) != hosts(request) {
+        format!("at {}", Vec::from_iter(hosts(known)).join(", "))
+    } else if let Some(topic) = topics.find(|it| it.partitions.iter().any(is_only_copy)) {
+        format!("that has the only complete copy of a partition of topic '{}'", topic.name)
+    } else {
+        return Ok(());
+    };
+    let message = format!("broker {broker} has since run with another data directory {reason}");
+    Err(CommandError::new(ErrorCode::StaleBrokerEpoch, message))
+}
+
 impl Draft<'_> {
     pub(super) fn register(
         &mut self,
@@ -37,6 +73,7 @@ impl Draft<'_> {
     ) -> Result<i64, CommandError> {
         let Registration { broker: mut record, lost } = request;
         let broker = record.broker;
+        check_superseded(&self.image, &record)?;
         self.check_directory(&record)?;
         self.ensure_default_min_isr();
         // A different directory id means that the broker has none of its previous data (KIP-903).

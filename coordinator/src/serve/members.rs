@@ -84,6 +84,8 @@ impl Connection {
                     }
                 }
                 node.requests.borrow_mut().applicants.insert(identity.disk, member);
+            } else {
+                node.requests.borrow_mut().applicants.remove(&identity.disk);
             }
         }
         let cluster_id = self.server.me.cluster_id.borrow();

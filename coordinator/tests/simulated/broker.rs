@@ -32,9 +32,10 @@ pub(crate) struct ControllerClient {
 }
 
 /// A quorum node as described by the controller.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct NodeStatus {
     pub(crate) id: u32,
+    pub(crate) address: String,
     pub(crate) votes: bool,
     pub(crate) leads: bool,
     /// Whether the node has all committed entries.
@@ -133,6 +134,7 @@ impl ControllerClient {
                 let view = QuorumResponseView::read(&frame).unwrap();
                 let status = |it: Member<'_>| NodeStatus {
                     id: it.id,
+                    address: it.address.to_owned(),
                     votes: it.voter,
                     leads: it.leader,
                     caught_up: it.matched >= view.commit(),

@@ -8,7 +8,7 @@ use protocol::native::quorum::QuorumRequest;
 use runtime::World;
 
 use crate::broker::{ControllerClient, NodeStatus};
-use crate::quorum::{Quorum, machine, run_scenario};
+use crate::quorum::{Quorum, address, machine, run_scenario};
 
 pub(crate) fn feature(name: &str, level: i16) -> Command {
     Command::SetFeature(name.to_owned(), level)
@@ -316,6 +316,33 @@ fn coordinator_can_change_its_address_and_keep_its_disk() {
         let other = leader(&client.quorum(QuorumRequest::default()).await);
         quorum.kill(other);
         client.decide(feature("test", 3)).await;
+    });
+}
+
+#[test]
+fn controller_does_not_commit_its_own_unreachable_address() {
+    run_scenario(15, |sim, world| async move {
+        let quorum = Quorum::new(&sim, 3);
+        quorum.start_all(3);
+        let mut client = ControllerClient::new(&world, 3);
+        until_voters(&mut client, &[1, 2, 3]).await;
+        quorum.kill(1);
+        let named = quorum.named.to_string().replace(&address(1), "10.0.0.88:9500");
+        let mut config = quorum.config(1);
+        config.quorum = coordinator::Quorum::parse(&named).unwrap();
+        quorum.start_with(config);
+        // Only coordinator 1 can be elected after the leader's end, because the third one lags.
+        let first = leader(&until_voters(&mut client, &[1, 2, 3]).await);
+        let lagging = 5 - first;
+        quorum.isolate(lagging, true);
+        client.decide(feature("test", 1)).await;
+        quorum.kill(first);
+        quorum.isolate(lagging, false);
+        client.decide(feature("test", 2)).await;
+        world.sleep(Duration::from_secs(10)).await;
+        let members = client.quorum(QuorumRequest::default()).await;
+        assert!(members.iter().all(|it| it.address == address(it.id)), "{members:?}");
+        assert_eq!(leader(&members), lagging);
     });
 }
 

@@ -2,9 +2,12 @@
 //! the built-in default.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use protocol::BrokerId;
+use protocol::mutation::{self, Bug};
 
+use super::retention::{OFFSETS_RETENTION, RETENTION_DEFAULTS, safest};
 use super::{
     BROKER_CONFIGS, Change, ConfigKey, GROUP_CONFIGS, Listing, Source, Synonym, TOPIC_CONFIGS,
     UNUSED_BROKER_CONFIGS, broker_key, canonical,
@@ -21,6 +24,8 @@ pub struct Layers<'a> {
     cluster: Option<&'a ConfigMap>,
     /// The broker's static startup configuration.
     at_start: &'a ConfigMap,
+    /// This broker's id, and the retention defaults of all brokers' files.
+    retention_defaults: Option<(BrokerId, &'a BTreeMap<BrokerId, ConfigMap>)>,
 }
 
 /// One config as DescribeConfigs reports it.
@@ -57,9 +62,10 @@ impl<'a> Layers<'a> {
         broker: impl Into<Option<BrokerId>>,
         at_start: &'a ConfigMap,
     ) -> Self {
-        let broker = broker.into().map(Resource::Broker);
+        let broker = broker.into();
         Self {
-            broker: broker.and_then(|broker| image.configs(&broker)),
+            broker: broker.and_then(|broker| image.configs(&Resource::Broker(broker))),
+            retention_defaults: broker.map(|broker| (broker, image.retention_defaults())),
             cluster: image.configs(&Resource::BrokerDefault),
             at_start,
         }
@@ -83,8 +89,25 @@ impl<'a> Layers<'a> {
         value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
     }
 
+    /// Returns the longest `offsets.retention.minutes` of all brokers' files.
+    pub fn offsets_retention_minutes(&self) -> i64 {
+        let own = broker_key(OFFSETS_RETENTION).and_then(|key| self.broker_value(key).0);
+        let longest = self.safest_default(OFFSETS_RETENTION, own.unwrap_or_default().into());
+        longest.trim().parse().ok().filter(|it| *it > 0).unwrap_or(i64::MAX)
+    }
+
+    /// Returns `own`, the default of `name` in this broker's file, unless `name` is one of
+    /// [`RETENTION_DEFAULTS`] and another broker's file keeps more data.
+    fn safest_default(&self, name: &str, own: Cow<'a, str>) -> Cow<'a, str> {
+        let shared = self.retention_defaults.filter(|_| RETENTION_DEFAULTS.contains(&name));
+        let shared = shared.filter(|_| !mutation::on(Bug::OwnRetentionApplied));
+        let Some((broker, all)) = shared else { return own };
+        let others = all.iter().filter(|(id, _)| **id != broker).filter_map(|(_, it)| it.get(name));
+        others.fold(own, |value, other| safest(name, value, other))
+    }
+
     /// Returns a topic config's effective value, in the topic's unit, and its source. `own` holds
-    /// the topic's overrides.
+    /// the topic's overrides. Other brokers' files can affect the [`RETENTION_DEFAULTS`].
     pub fn topic_value(
         &self,
         own: Option<&'a ConfigMap>,
@@ -97,13 +120,14 @@ impl<'a> Layers<'a> {
         for synonym in key.synonyms {
             if let Some((value, source)) = self.settings(synonym.name).into_iter().flatten().next()
             {
-                return (
-                    synonym.scaled(value),
-                    if reports_synonyms { source } else { Source::Default },
-                );
+                let value = match source {
+                    Source::StaticBroker => self.safest_default(key.name, synonym.scaled(value)),
+                    _ => synonym.scaled(value),
+                };
+                return (value, if reports_synonyms { source } else { Source::Default });
             }
         }
-        (Cow::Borrowed(key.default.unwrap_or_default()), Source::Default)
+        (self.safest_default(key.name, key.default.unwrap_or_default().into()), Source::Default)
     }
 
     /// Describes every config of a topic, including synonyms.

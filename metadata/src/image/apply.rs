@@ -130,6 +130,11 @@ impl Image {
             }
             Record::TopicRestored { topic, name } => self.restore_topic(*topic, name),
             Record::DiskStateChanged { broker, state } => self.set_disk_state(*broker, *state),
+            Record::RetentionDefaults { broker, defaults } => {
+                self.broker(*broker).ok_or(ApplyReason::UnknownBroker(*broker))?;
+                Rc::make_mut(&mut self.retention_defaults).insert(*broker, defaults.clone());
+                Ok(())
+            }
             Record::ConfigSet { resource, key, value } => {
                 self.change_configs(resource, |configs| {
                     configs.insert(key.clone(), value.clone());
@@ -353,6 +358,7 @@ impl Image {
             .remove(&broker)
             .ok_or(ApplyReason::UnknownBroker(broker))?;
         Rc::make_mut(&mut self.disk_states).remove(&broker);
+        Rc::make_mut(&mut self.retention_defaults).remove(&broker);
         self.directories.apply(&DirectoryRecord::Listed(broker, Vec::new()));
         self.clear_removals(broker);
         self.balancer.apply(&BalancerRecord::Maintenance(broker, None));

@@ -57,7 +57,8 @@ impl Changes {
         }
         let recovering = before.pending_recoveries().chain(after.pending_recoveries());
         changes.partitions.extend(recovering.map(|(id, _)| id));
-        changes.broker_configs = inherited(before) != inherited(after);
+        changes.broker_configs = inherited(before) != inherited(after)
+            || before.retention_defaults != after.retention_defaults;
         after.brokers().for_each(|broker| changes.note_broker(before, broker));
         changes
     }
@@ -99,6 +100,9 @@ impl Changes {
                     .extend(mirrors.filter(|it| image.links().is_paused(*it) != link.is_paused));
             }
             Record::BrokerRegistered(broker) => self.note_broker(image, broker),
+            Record::RetentionDefaults { .. } | Record::BrokerRemoved { .. } => {
+                self.broker_configs = true;
+            }
             Record::TopicCreated { .. }
             | Record::DiskStateChanged { .. }
             | Record::ReplicaRemoved { .. }
@@ -106,7 +110,6 @@ impl Changes {
             | Record::MarkerDeferred(_)
             | Record::MarkersWritten { .. }
             | Record::FormerTopicName { .. }
-            | Record::BrokerRemoved { .. }
             | Record::ProducerIdsAllocated { .. }
             | Record::ScramSet { .. }
             | Record::ScramRemoved { .. }

@@ -20,6 +20,9 @@ impl Image {
         for (&broker, &state) in self.disk_states.iter() {
             records.push(Record::DiskStateChanged { broker, state });
         }
+        for (&broker, defaults) in self.retention_defaults.iter() {
+            records.push(Record::RetentionDefaults { broker, defaults: defaults.clone() });
+        }
         records.extend(self.directories.records().map(Record::Directory));
         records.extend(self.removal_records());
         if let Some(broker) = self.producer_ids_for {

@@ -12,8 +12,8 @@ use super::encode::{
 use super::encode::{
     BALANCER, DIRECTORY, FORMER_TOPIC_NAME, LINK, LOG_BOUNDARY, MARKER_DEFERRED, MARKERS_WRITTEN,
     RECOVERY_PENDING, REMOTE_LOG_ADVANCED, REMOTE_LOG_CLEARED, REMOTE_LOGS_REMOVED,
-    REMOTE_MANIFEST_ADDED, REMOTE_SEGMENT_ADDED, REPLICA_REMOVED, STORE_CLAIMED, TOKEN,
-    WITH_LEADER_EPOCHS,
+    REMOTE_MANIFEST_ADDED, REMOTE_SEGMENT_ADDED, REPLICA_REMOVED, RETENTION_DEFAULTS,
+    STORE_CLAIMED, TOKEN, WITH_LEADER_EPOCHS,
 };
 use super::{
     BrokerRecord, BrokerState, DecodeError, MemberKey, PartitionRecord, RECORD_BYTES_MAX, Record,
@@ -37,7 +37,7 @@ impl Record {
             BROKER_REGISTERED => WITH_SERVED_EPOCH,
             PARTITION => CLUSTERED,
             FORMER_TOPIC_NAME => WITH_LEADER_EPOCHS,
-            TOPIC_CREATED..=TOKEN => FIRST,
+            TOPIC_CREATED..=RETENTION_DEFAULTS => FIRST,
             unknown => return Err(DecodeError::UnknownKind(unknown)),
         };
         if version > known {
@@ -149,6 +149,10 @@ fn tiering(fields: &mut Fields<'_>, kind: u8) -> Result<Record, DecodeError> {
         },
         LINK => Record::Link(fields.take("link record")?),
         TOKEN => Record::Token(fields.take("token record")?),
+        RETENTION_DEFAULTS => Record::RetentionDefaults {
+            broker: fields.take("broker id")?,
+            defaults: fields.take("retention defaults")?,
+        },
         DIRECTORY => Record::Directory(fields.take("directory record")?),
         BALANCER => Record::Balancer(fields.take("balancer record")?),
         STORE_CLAIMED => Record::StoreClaimed(fields.take("claim")?),

@@ -41,6 +41,7 @@ pub(super) const BALANCER: u8 = 32;
 pub(super) const DIRECTORY: u8 = 33;
 pub(super) const LINK: u8 = 34;
 pub(super) const TOKEN: u8 = 35;
+pub(super) const RETENTION_DEFAULTS: u8 = 36;
 
 pub(super) const RESOURCE_TOPIC: u8 = 1;
 pub(super) const RESOURCE_BROKER: u8 = 2;
@@ -114,6 +115,11 @@ impl Record {
                 out.extend([DISK_STATE_CHANGED, FIRST]);
                 broker.put(out);
                 state.put(out);
+            }
+            Self::RetentionDefaults { broker, defaults } => {
+                out.extend([RETENTION_DEFAULTS, FIRST]);
+                broker.put(out);
+                defaults.put(out);
             }
             Self::ConfigSet { resource, key, value } => {
                 out.extend([CONFIG_SET, FIRST]);

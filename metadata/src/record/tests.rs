@@ -48,6 +48,8 @@ pub(crate) fn any_record() -> BoxedStrategy<Record> {
         }),
         1 => (broker(), disk_state())
             .prop_map(|(broker, state)| Record::DiskStateChanged { broker, state }),
+        1 => (broker(), proptest::collection::btree_map(name, ".{0,8}", 0..3))
+            .prop_map(|(broker, defaults)| Record::RetentionDefaults { broker, defaults }),
         2 => (resource(), name, ".{0,8}")
             .prop_map(|(resource, key, value)| Record::ConfigSet { resource, key, value }),
         1 => (resource(), name).prop_map(|(resource, key)| Record::ConfigCleared { resource, key }),

@@ -64,8 +64,8 @@ fn manifest_with_format_level_uses_version_4() {
         assert_eq!(i16::from(page[at]), formats::NEWEST);
         for (level, expected) in [
             (
-                12,
-                "the directory's formats are at level 12, and this release supports levels up to 11: run a newer release",
+                13,
+                "the directory's formats are at level 13, and this release supports levels up to 12: run a newer release",
             ),
             (1, "the manifest is damaged: the directory cannot be opened safely"),
             (0, "the manifest is damaged: the directory cannot be opened safely"),

@@ -16,8 +16,6 @@ outage() {
 }
 # elect TOPIC COUNT: the election must keep the first COUNT records.
 elect() {
-    # Brokers report their logs every second.
-    sleep 3
     expect 0 'new leader' corelog cluster elect --unclean $1:0
     corelog consume $1 --exit | cmp - <(seq $2) || fail "$1 does not have $2 records"
     expect 0 . corelog topic delete $1

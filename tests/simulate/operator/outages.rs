@@ -1,5 +1,6 @@
 //! Restarts, long outages, idle periods, and the two recoveries that an operator must request.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use client::{NamedPartition, TopicView};
@@ -73,12 +74,20 @@ impl Operator<'_> {
         self.reach_where(&views, |it| it.leader.is_some());
     }
 
-    /// Kills a broker, later kills the others, and elects the first one although it is behind.
+    /// Kills a broker, later kills the others, and elects the first one although it is behind. In
+    /// half of the schedules, another broker runs with an empty disk, and must not be elected.
     ///
     /// Only records without transactions are written in between, and only those may be lost. As in
     /// Kafka, a lost marker or coordinator record would void the guarantees of transactions.
     pub(super) async fn elect_unclean(&mut self) {
-        self.injector.recover_fully().await;
+        let machines = self.injector.machines.clone();
+        // Brokers report their logs only from a later format level on.
+        let emptied = (machines.sim.seed() % 2 == 1 && !machines.is_before_disk_states)
+            .then_some(1 + self.broker % i32::from(BROKERS));
+        match emptied {
+            Some(_) => self.injector.recover_with_copies().await,
+            None => self.injector.recover_fully().await,
+        }
         let (load, world) = (self.injector.load.clone(), self.world.clone());
         let (id, winner) = (self.broker, ClusterNode::broker(self.broker));
         load.stop(&[Role::Consumers, Role::Coordinated, Role::ShareGroup]).await;
@@ -90,11 +99,23 @@ impl Operator<'_> {
         self.sleep(3_000..8_000).await;
         brokers().for_each(|it| self.injector.kill(it));
         self.injector.restart(winner);
+        if let Some(emptied) = emptied.map(ClusterNode::broker) {
+            self.injector
+                .mark("", "an unclean election has a replica with an empty disk to choose");
+            self.injector.has_lost_copy = true;
+            machines.replace_disk(emptied, self.injector.seeded.bits());
+            // The controller must have fenced the process that had the old disk.
+            self.sleep(2_500..2_501).await;
+            self.injector.restart(emptied);
+        }
+        let running = BTreeSet::from_iter(emptied.into_iter().chain([id]));
         let admin = admin_at(&world, winner).await;
         let views = eventually(&world, "the other brokers are fenced", async || {
             let live = admin.describe_cluster().await.map(|it| it.brokers);
             match live.as_deref() {
-                Ok([only]) if only.id == id => Ok(describe_all(&world, &admin).await),
+                Ok(live) if BTreeSet::from_iter(live.iter().map(|it| it.id)) == running => {
+                    Ok(describe_all(&world, &admin).await)
+                }
                 _ => Err(live),
             }
         })
@@ -110,7 +131,7 @@ impl Operator<'_> {
                 let named: [NamedPartition; 1] = [(topic.name.clone(), partition.index)];
                 if moving.iter().any(|it| it.partition == named[0] && it.adding.contains(&id)) {
                     assert!(
-                        admin.elect_unclean(&named).await.is_err(),
+                        emptied.is_some() || admin.elect_unclean(&named).await.is_err(),
                         "a partial copy is elected"
                     );
                     continue;

@@ -10,6 +10,7 @@ use protocol::formats;
 use protocol::native::{Encoder, FrameError};
 use runtime::{Nanos, World};
 
+use super::addresses::CoordinatorAddresses;
 use crate::config::{Membership, StartError};
 use crate::shard::Shard;
 
@@ -27,7 +28,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) struct ControllerConnection {
     world: World,
     config: PeerConfig,
-    coordinators: Vec<String>,
+    addresses: Rc<CoordinatorAddresses>,
     /// Index of the coordinator to try next.
     next: Cell<usize>,
     /// The controller's address, as reported by another coordinator.
@@ -40,7 +41,12 @@ pub(super) struct ControllerConnection {
 }
 
 impl ControllerConnection {
-    pub(super) fn new(shard: &Shard, membership: &Membership, purpose: &str) -> Self {
+    pub(super) fn new(
+        shard: &Shard,
+        membership: &Membership,
+        addresses: &Rc<CoordinatorAddresses>,
+        purpose: &str,
+    ) -> Self {
         let node = &shard.node;
         Self {
             world: shard.world.clone(),
@@ -50,7 +56,7 @@ impl ControllerConnection {
                 connect_timeout: CONNECT_TIMEOUT,
                 trust: membership.trust(),
             },
-            coordinators: membership.coordinators.clone(),
+            addresses: Rc::clone(addresses),
             next: Cell::new(0),
             hint: RefCell::default(),
             peer: RefCell::default(),
@@ -86,24 +92,29 @@ impl ControllerConnection {
         response
     }
 
+    /// Returns the open connection and its address.
+    pub(super) fn connected(&self) -> Option<(Peer, Rc<str>)> {
+        self.peer.borrow().clone().filter(|(peer, _)| peer.is_alive())
+    }
+
     async fn peer(&self) -> Result<(Peer, Rc<str>), ClientError> {
-        let connected = self.peer.borrow().clone().filter(|(peer, _)| peer.is_alive());
-        if let Some(peer) = connected {
+        if let Some(peer) = self.connected() {
             return Ok(peer);
         }
         let hint = self.hint.borrow_mut().take();
-        let address = hint.as_deref().unwrap_or_else(|| self.next_coordinator());
-        let peer = (self.connect(address).await?, Rc::from(address));
+        let address = hint.unwrap_or_else(|| self.next_coordinator());
+        let peer = (self.connect(&address).await?, Rc::from(address));
         *self.peer.borrow_mut() = Some(peer.clone());
         Ok(peer)
     }
 
     /// Returns the coordinators in turn, and skips one that has just failed to respond.
-    fn next_coordinator(&self) -> &str {
+    fn next_coordinator(&self) -> String {
+        let candidates = self.addresses.candidates(self.world.now());
         let advance = || {
-            let next = self.next.get();
-            self.next.set((next + 1) % self.coordinators.len());
-            self.coordinators[next].as_str()
+            let next = self.next.get() % candidates.len();
+            self.next.set(next + 1);
+            candidates[next].clone()
         };
         let address = advance();
         match &*self.unresponsive.borrow() {
@@ -121,9 +132,8 @@ impl ControllerConnection {
         Peer::connect_to_coordinator(&self.world, address, self.config.clone()).await
     }
 
-    /// Returns the configured addresses of the coordinators.
-    pub(super) fn coordinators(&self) -> &[String] {
-        &self.coordinators
+    pub(super) fn addresses(&self) -> &CoordinatorAddresses {
+        &self.addresses
     }
 
     fn drop_peer(&self) {

@@ -24,6 +24,7 @@ use runtime::{DiskSpace, Nanos, ShardId, TaskClass};
 use storage::{Manifest, OpenError, WriteProgress};
 
 use super::ControllerLink;
+use crate::controller_client::decide::ChangeError;
 use crate::shard::Shard;
 use crate::shard::disk::{DiskClassifier, DiskStatus, Observation, STALLED_AFTER, statuses};
 
@@ -313,8 +314,12 @@ impl ControllerLink {
     /// Replaces the registration of the running broker, which is fenced until it has caught up.
     pub(super) async fn register_again(&self, shard: &Shard) {
         self.update_state(BrokerState::Fenced, self.applied.get());
-        if let Err(error) = self.register(shard, Lost::Nothing).await {
-            tracing::error!(%error, "the controller rejected this broker's registration");
+        match self.register(shard, self.persisted.registration(), Lost::Nothing).await {
+            Ok(_) => {}
+            Err(error @ ChangeError::Replaced(_)) => shard.fail(&error),
+            Err(error) => {
+                tracing::error!(%error, "the controller rejected this broker's registration");
+            }
         }
     }
 }

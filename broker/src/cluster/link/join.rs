@@ -13,12 +13,15 @@ use storage::DataDir;
 use super::tail::MetadataTail;
 use super::{ControllerLink, RETRY_BACKOFF};
 use crate::cluster::inventory;
-use crate::config::REPLACEMENT_FILE;
+use crate::config::{REPLACED_FILE, REPLACEMENT_FILE, TAKEOVER_FILE};
 use crate::controller_client::decide::{self, ChangeError};
 use crate::coordinators::transactions::marker_file;
 use crate::shard::{Shard, disk};
 
 const LOGS_PER_COMMAND: usize = 5_000;
+/// How often a directory that has been registered before finds its id in use, once a second, until
+/// it gives up. The session of a process that has died expires much sooner.
+const DUPLICATE_ATTEMPTS: u32 = 15;
 
 impl ControllerLink {
     /// Registers the broker and fetches the metadata up to its registration. Returns the logs in
@@ -37,6 +40,10 @@ impl ControllerLink {
                 }
                 Ok(None) => {}
                 Ok(Some(logs)) => return Ok(logs),
+                Err(error @ ChangeError::Replaced(_)) => {
+                    mark_replaced(shard, &error).await;
+                    return Err(error);
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -66,7 +73,16 @@ impl ControllerLink {
             tracing::warn!(%partition, "the log is missing or has lost records; it will be replicated again if other replicas exist");
         }
         let lost = if lost.is_empty() { Lost::Nothing } else { Lost::Logs(lost) };
-        let epoch = self.register(shard, lost).await?;
+        let takeover = shard.config.log_dirs()[0].join(TAKEOVER_FILE);
+        let is_declared = shard.world.disk().exists(&takeover).await.unwrap_or(false);
+        let previous_epoch = match is_declared && self.is_replaced(tail.image()) {
+            true => 0,
+            false => self.persisted.registration(),
+        };
+        let epoch = self.register(shard, previous_epoch, lost).await?;
+        if is_declared && let Err(error) = shard.world.disk().remove_file(&takeover).await {
+            tracing::warn!(%error, file = %takeover.display(), "cannot remove the file");
+        }
         self.catch_up(shard, tail, Offset::new(epoch)).await?;
         self.report_directories(shard, tail).await?;
         let unassigned =
@@ -248,9 +264,22 @@ impl ControllerLink {
         }
     }
 
-    pub(super) async fn register(&self, shard: &Shard, lost: Lost) -> Result<i64, ChangeError> {
-        let broker = BrokerRecord { epoch: self.persisted.registration(), ..self.record.clone() };
+    /// Whether another directory is registered with this broker's id.
+    pub(super) fn is_replaced(&self, image: &Image) -> bool {
+        image.broker(self.record.broker).is_some_and(|it| it.directory != self.record.directory)
+    }
+
+    /// Registers the broker and returns its new epoch. `previous_epoch` is that of the directory's
+    /// last registration, or 0.
+    pub(super) async fn register(
+        &self,
+        shard: &Shard,
+        previous_epoch: i64,
+        lost: Lost,
+    ) -> Result<i64, ChangeError> {
+        let broker = BrokerRecord { epoch: previous_epoch, ..self.record.clone() };
         let registration = Registration { broker, lost };
+        let mut duplicates = 0;
         loop {
             let command = Command::RegisterBroker(registration.clone());
             let (_, reply) = self.send_until_processed(shard, &command).await?;
@@ -265,15 +294,35 @@ impl ControllerLink {
                 Reply::Registered(Err(api_error))
                     if api_error.code == ErrorCode::DuplicateBrokerRegistration =>
                 {
+                    // Waiting on would take the id when the other process next restarts.
+                    duplicates += u32::from(previous_epoch > 0);
+                    if duplicates == DUPLICATE_ATTEMPTS {
+                        let reason = "another process keeps running with its id";
+                        return Err(ChangeError::Replaced(reason.to_owned()));
+                    }
                     tracing::warn!(%api_error, "broker id is still registered by another process; retrying registration");
                     shard.world.sleep(10 * RETRY_BACKOFF).await;
                     if shard.world.is_stopping() {
                         return Err(ChangeError::Stopping);
                     }
                 }
+                Reply::Registered(Err(api_error))
+                    if api_error.code == ErrorCode::StaleBrokerEpoch =>
+                {
+                    return Err(ChangeError::Replaced(api_error.message));
+                }
                 Reply::Registered(Err(api_error)) => return Err(ChangeError::Rejected(api_error)),
                 _ => return Err(ChangeError::Rejected(decide::unexpected())),
             }
         }
+    }
+}
+
+/// Keeps a supervisor from starting the node again and again. Each start would otherwise compete
+/// with the replacement for the broker id, and for the id of a coordinator in the same process.
+async fn mark_replaced(shard: &Shard, reason: &ChangeError) {
+    let file = shard.config.log_dirs()[0].join(REPLACED_FILE);
+    if let Err(error) = shard.world.disk().replace(&file, reason.to_string().into_bytes()).await {
+        tracing::warn!(%error, file = %file.display(), "cannot write the file");
     }
 }

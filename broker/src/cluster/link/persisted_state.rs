@@ -3,6 +3,7 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::time::Duration;
 
 use metadata::record::{BrokerRecord, DiskState};
 use metadata::{Image, recovery};
@@ -10,8 +11,13 @@ use protocol::BrokerId;
 use protocol::formats::{self, REGISTRATIONS};
 use storage::{Manifest, OpenError};
 
+use super::ControllerLink;
+use super::tail::MetadataTail;
 use crate::controller_client::decide::ChangeError;
 use crate::shard::{Shard, disk};
+
+/// Backoff before retrying a failed write of the cluster state to the manifest.
+const WRITE_RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 /// In-memory copy of the cluster state in the manifest.
 pub(super) struct PersistedState {
@@ -128,5 +134,36 @@ impl PersistedState {
         }
         self.registration.set(registration);
         Ok(())
+    }
+}
+
+impl ControllerLink {
+    /// Persists the format level and registration before the metadata is applied. Retries on
+    /// failure, because a full disk may free up.
+    pub(super) async fn persist_cluster_state(
+        &self,
+        shard: &Rc<Shard>,
+        tail: &MetadataTail,
+    ) -> Result<(), ChangeError> {
+        // The replicas and leaderships in this metadata are those of another process.
+        if self.is_replaced(tail.image()) {
+            let error = ChangeError::Replaced("another process has registered its id".to_owned());
+            shard.fail(&error);
+            return Err(error);
+        }
+        loop {
+            let result = self.persisted.update(shard, tail.image(), Some(self.record.broker)).await;
+            match result {
+                Err(error @ (ChangeError::Formats(_) | ChangeError::QuorumRecovered)) => {
+                    shard.fail(&error);
+                    return Err(error);
+                }
+                Err(error) if !shard.is_stopping() => {
+                    tracing::error!(%error, "failed to persist cluster state; retrying");
+                    shard.world.sleep(WRITE_RETRY_BACKOFF).await;
+                }
+                noted => return noted,
+            }
+        }
     }
 }

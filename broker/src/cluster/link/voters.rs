@@ -54,8 +54,22 @@ impl ControllerLink {
         parse_quorum(&response).map_err(|error| self.requests.malformed(error.to_string()))
     }
 
+    /// Queries the members over the open connection, if any. Unlike other requests, this leaves the
+    /// search for the controller to the heartbeats.
+    pub(super) async fn members_if_connected(&self) -> Option<Vec<CoordinatorStatus>> {
+        let ((peer, _), request) = (self.requests.connected()?, QuorumRequest::default());
+        let call = peer.call(REQUEST_TIMEOUT, Vec::new(), |id, to| request.encode(id, to));
+        let quorum = parse_quorum(&call.await.ok()?).ok()?;
+        let without_progress = |it: &Voter| CoordinatorStatus {
+            down_for_ms: None,
+            log_end_offset: None,
+            ..voter_status(it)
+        };
+        Some(quorum.voters.iter().map(without_progress).collect())
+    }
+
     /// Returns the controller's view of the coordinators. If no controller responds, returns
-    /// whether this broker can reach each coordinator in its configuration.
+    /// whether this broker can reach each coordinator that it last knew.
     pub(crate) async fn coordinator_status(&self, world: &World) -> Vec<CoordinatorStatus> {
         if let Ok(Ok(quorum)) = world.timeout(STATUS_TIMEOUT, self.quorum()).await {
             return quorum.voters.iter().map(voter_status).collect();
@@ -65,7 +79,7 @@ impl ControllerLink {
             let request = QuorumRequest::default();
             peer.call(STATUS_TIMEOUT, Vec::new(), |id, encoder| request.encode(id, encoder)).await
         };
-        let addresses = self.requests.coordinators();
+        let addresses = self.requests.addresses().members();
         let responses = join_all(addresses.iter().map(probe)).await;
         if let Some(quorum) = responses.iter().flatten().find_map(|it| parse_quorum(it).ok()) {
             return quorum.voters.iter().map(voter_status).collect();

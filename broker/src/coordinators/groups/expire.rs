@@ -18,6 +18,7 @@ use super::state::{Group, GroupKind, GroupPartition};
 use super::{consumer, memory};
 use crate::coordinators::engine::writer::Records;
 use crate::shard::Shard;
+use crate::shard::settings::layers;
 
 /// How long a group with no members and no offsets is kept, in case its members rejoin.
 const EMPTY_GROUP_RETENTION: Duration = Duration::from_secs(60);
@@ -32,12 +33,13 @@ pub(super) async fn run(context: &GroupPartition, shard: &Rc<Shard>) {
     let (machine, world) = (&context.machine, &shard.world);
     let (check_interval, per_step) =
         (machine.settings.retention_check_interval, shard.config.tuning.offsets_per_step);
-    let retention_ms = i64::try_from(machine.settings.retention.as_millis()).unwrap_or(i64::MAX);
     let (loaded_ms, mut checked, mut must_retry) = (world.wall_ms(), world.now(), false);
     memory::measure(shard, context).await;
     while !context.is_closed() && !world.is_stopping() {
         if world.now().since(checked) >= check_interval {
             checked = world.now();
+            let minutes = layers(shard, &shard.view.image()).offsets_retention_minutes();
+            let retention_ms = minutes.saturating_mul(60_000);
             let expired = |group: &Group| {
                 let unrenewed_ms =
                     |at: &_, it: &_| super::mirrored::unrenewed_ms(shard, at, it, loaded_ms);

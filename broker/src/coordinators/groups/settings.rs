@@ -30,7 +30,7 @@ pub(crate) struct Settings {
     /// The protocol migrations that are allowed for non-empty groups.
     pub(crate) migration: MigrationPolicy,
     pub(crate) session_ms: Range,
-    /// How long unused offsets are retained (`offsets.retention.minutes`).
+    /// How long unused offsets are retained at least (this broker's `offsets.retention.minutes`).
     pub(crate) retention: Duration,
     /// The interval between checks for expired offsets.
     pub(crate) retention_check_interval: Duration,

@@ -3,7 +3,7 @@
 use metadata::config::topic_key;
 use metadata::remote::TieringCommand;
 use metadata::remote::ownership::StoreClaim;
-use protocol::{LeaderEpoch, PartitionIndex};
+use protocol::{LeaderEpoch, PartitionIndex, formats};
 
 use super::*;
 
@@ -284,6 +284,65 @@ fn duplicate_broker_id_or_directory_is_rejected() {
     let (code, message) = expect_error(cluster.register(copy, Lost::Nothing));
     assert_eq!(code, ErrorCode::DuplicateBrokerRegistration);
     assert!(message.contains("is that of broker 1"), "{message}");
+}
+
+#[test]
+fn replaced_directory_returns_only_where_nothing_is_lost() {
+    // The replicas, the replacement's host, whether it has served, whether the old one returns
+    for (replicas, host, has_served, is_accepted) in [
+        (&[1, 2][..], "h", true, true),
+        (&[1, 2], "other", true, false),
+        (&[1, 2], "other", false, true),
+        (&[1], "h", true, false),
+    ] {
+        let mut cluster = Cluster::of(2);
+        cluster.run(Command::SetFeature(FORMATS.into(), formats::NEWEST));
+        let old = BrokerRecord {
+            epoch: cluster.image.broker(broker(1)).unwrap().epoch,
+            ..registration(1)
+        };
+        let mut new = BrokerRecord { directory: [99; 16], ..registration(1) };
+        new.endpoints[0].host = host.into();
+        cluster.set(1, BrokerState::Fenced);
+        cluster.register(new, Lost::Nothing).unwrap();
+        if has_served {
+            cluster.set(1, BrokerState::Serving);
+            cluster.create(manually_assigned("t", &[(0, replicas)])).unwrap();
+            cluster.set(1, BrokerState::Fenced);
+        }
+        let code = cluster.register(old.clone(), Lost::Nothing).err().map(|it| it.code);
+        assert_eq!(
+            code,
+            (!is_accepted).then_some(ErrorCode::StaleBrokerEpoch),
+            "{replicas:?} {host}"
+        );
+        cluster.register(BrokerRecord { epoch: 0, ..old }, Lost::Nothing).unwrap();
+    }
+}
+
+#[test]
+fn only_valid_retention_defaults_of_registered_brokers_are_stored() {
+    let mut cluster = Cluster::of(1);
+    let is_stored = |cluster: &mut Cluster, id, name: &str, value: &str| {
+        let before = cluster.image.version();
+        cluster.run(Command::ReportRetention(broker(id), [(name.into(), value.into())].into()));
+        cluster.image.version() > before
+    };
+    assert!(!is_stored(&mut cluster, 1, "retention.ms", "5"), "older releases could not read it");
+    cluster.run(Command::SetFeature(FORMATS.into(), formats::RETENTION_DEFAULTS));
+    assert!(is_stored(&mut cluster, 1, "retention.ms", "5"));
+    assert!(!is_stored(&mut cluster, 1, "retention.ms", "5"));
+    assert!(!is_stored(&mut cluster, 2, "retention.ms", "5"));
+    assert!(!is_stored(&mut cluster, 1, "segment.ms", "5"));
+    assert!(!is_stored(&mut cluster, 1, "retention.ms", &"5".repeat(65)));
+    assert_eq!(
+        Image::restore(cluster.image.version(), &cluster.image.snapshot()).unwrap(),
+        cluster.image
+    );
+    for (lost, kept) in [(&[][..], 1), (&[broker(1)], 0)] {
+        let (version, records) = metadata::recovery::first_image(&cluster.image, 1, lost).unwrap();
+        assert_eq!(Image::restore(version, &records).unwrap().retention_defaults().len(), kept);
+    }
 }
 
 #[test]

@@ -14,7 +14,7 @@ use crate::record::{BoundaryKind, BrokerRecord, DeferredMarker, LogBoundary, Mem
 use crate::remote::TieringCommand;
 
 /// The highest command kind.
-const NEWEST: u8 = 56;
+const NEWEST: u8 = 57;
 
 impl Command {
     /// Appends the encoded command to `out`.
@@ -76,6 +76,7 @@ variants! { Command:
     54 Directory(broker, epoch, command);
     55 Link(link, command);
     56 Token(command);
+    57 ReportRetention(broker, defaults);
 }
 
 variants! { DirectoryCommand:

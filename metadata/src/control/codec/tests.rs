@@ -154,6 +154,8 @@ fn any_command() -> BoxedStrategy<Command> {
             .prop_map(|(broker, epoch, state)| Command::ReportDiskState { broker, epoch, state }),
         (topic(), text()).prop_map(|(topic, name)| Command::RestoreTopic(topic, name)),
         some(topic()).prop_map(Command::PurgeTopics),
+        (broker(), some((text(), text())))
+            .prop_map(|(broker, it)| Command::ReportRetention(broker, it.into_iter().collect())),
         some(crate::record::tests::any_marker()).prop_map(Command::DeferMarkers),
         some(crate::record::tests::any_marker()).prop_map(Command::RecoverMarkers),
         (broker(), any::<i64>(), some(partition()))

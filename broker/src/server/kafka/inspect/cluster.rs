@@ -3,7 +3,7 @@
 use inspect::cluster::{
     BrokerStatus, ClusterQuery, ClusterReport, InSyncQuery, PartitionSet, PartitionState,
 };
-use metadata::config::Layers;
+use metadata::config::{Layers, retention_mismatches};
 use metadata::control::CommandError;
 use metadata::record::{BrokerState, Endpoint};
 use metadata::{Broker, Image};
@@ -34,6 +34,10 @@ pub(super) async fn report(
         unregistered_brokers,
         failed_connections: peers.into_iter().map(|to| (shard.node.broker_id.get(), to)).collect(),
         default_replication_factor,
+        retention_mismatches: retention_mismatches(&image)
+            .into_iter()
+            .map(|(name, brokers)| (name.to_owned(), brokers.iter().map(|it| it.get()).collect()))
+            .collect(),
         brokers: image.brokers().map(|it| broker_status(&image, it, listener)).collect(),
         ..ClusterReport::default()
     };
