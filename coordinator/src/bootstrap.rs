@@ -4,18 +4,21 @@
 //! of them reports a cluster, then joins that cluster and receives the log from it. If none reports
 //! a cluster, the coordinator with the lowest ID creates one, after all others have confirmed that
 //! their disks are new too. A lost disk is therefore never mistaken for a new cluster while any
-//! other disk survives.
+//! other disk survives. A coordinator that is configured alone may have been joined by others
+//! since, so it first waits for them to connect.
 
 use std::time::Duration;
 
 use protocol::{TopicId, formats};
 use runtime::World;
 
-use crate::config::{InitialState, Quorum};
+use crate::config::{CoordinatorConfig, Quorum};
 use crate::links::{Links, LocalIdentity, PeerInfo};
 use crate::members::{Member, Members};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Longer than the interval between another coordinator's attempts to reach a host that was down.
+const CALLERS_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// The cluster to join and, if this coordinator creates it, its initial voters.
 pub(crate) struct DiscoveredCluster {
@@ -30,25 +33,48 @@ pub(crate) struct DiscoveredCluster {
 pub(crate) async fn find(
     world: &World,
     me: &LocalIdentity,
-    (quorum, initial_state): (&Quorum, &InitialState),
+    (quorum, config): (&Quorum, &CoordinatorConfig),
     links: &Links,
 ) -> DiscoveredCluster {
     let mut last_logged = None;
+    // On loopback, the coordinator is part of a development setup, which should start at once.
+    if quorum.len() == 1 && !config.listen.ip().is_loopback() {
+        world.sleep(CALLERS_TIMEOUT).await;
+    }
     loop {
+        let callers =
+            Vec::from_iter(me.callers.borrow().iter().filter(|_| quorum.len() == 1).cloned());
+        callers.iter().for_each(|address| links.maintain(address));
+        let of_callers = Vec::from_iter(callers.iter().filter_map(|it| links.peer_info(it)));
         let others = quorum.0.iter().filter(|(id, _)| **id != me.id);
         let others: Vec<_> =
             others.map(|(id, address)| (*id, address, links.peer_info(address))).collect();
         let identities = others.iter().filter_map(|(_, _, reported)| reported.as_ref());
-        if let Some((cluster_id, formats)) =
-            identities.clone().find_map(|it| it.cluster_id.clone().zip(Some(it.formats)))
+        if let Some((cluster_id, formats)) = identities
+            .clone()
+            .chain(&of_callers)
+            .find_map(|it| it.cluster_id.clone().zip(Some(it.formats)))
         {
+            if !callers.is_empty() {
+                tracing::warn!(
+                    cluster_id,
+                    ?callers,
+                    "joining the cluster whose coordinators list this address, instead of creating one"
+                );
+            }
             return DiscoveredCluster { cluster_id, founders: None, formats };
         }
-        match initial_voters(me, &others) {
+        let founders = match callers.first() {
+            Some(caller) => {
+                Err(format!("{caller} has a cluster with this coordinator, but does not respond"))
+            }
+            None => initial_voters(me, &others),
+        };
+        match founders {
             Ok(founders) => {
                 let bits = (u128::from(world.random()) << 64) | u128::from(world.random());
                 let random_id = TopicId::new(bits.to_be_bytes()).to_string();
-                let cluster_id = initial_state.cluster_id.clone().unwrap_or(random_id);
+                let cluster_id = config.initial_state.cluster_id.clone().unwrap_or(random_id);
                 tracing::info!(
                     cluster_id,
                     members = founders.voters.len(),

@@ -4,21 +4,22 @@
 //! sessions are kept in memory only, so a new controller grants every broker a full session
 //! timeout.
 
+mod registration;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future::or;
-use metadata::control::{Command, CommandError, Election, Registration, Reply};
-use metadata::record::{BrokerRecord, BrokerState};
+use metadata::control::{Command, Election, Reply};
+use metadata::record::BrokerState;
 use metadata::tokens::TokenCommand;
 use metadata::{Image, Record};
-use protocol::{BrokerId, ErrorCode, Offset};
+use protocol::{BrokerId, Offset};
 use runtime::Nanos;
 use runtime::sync::{Notify, Semaphore};
 
-use crate::advertised::shared_endpoint;
 use crate::balancing::Balancing;
 use crate::change_log::log_changes;
 use crate::config::CoordinatorConfig;
@@ -27,8 +28,7 @@ use crate::limits::{check_configs, check_records, config_limit, entries};
 use crate::log_ends::{LeaderlessLogs, LogEnds};
 use crate::node::{Node, PendingProposal};
 use crate::rules::{
-    Controller as Rules, Decision, Unreachable, check_superseded, has_tokens_to_purge,
-    topics_to_purge,
+    Controller as Rules, Decision, Unreachable, has_tokens_to_purge, topics_to_purge,
 };
 use crate::state::encode_records;
 
@@ -66,7 +66,7 @@ pub(crate) struct Controller {
     /// When each broker that has sent no heartbeat since then requested its registration.
     registered_at: RefCell<BTreeMap<BrokerId, Nanos>>,
     log_ends: RefCell<LogEnds>,
-    pub(crate) leaderless_logs: RefCell<LeaderlessLogs>,
+    leaderless_logs: RefCell<LeaderlessLogs>,
     /// When each broker last reported that it cannot reach another.
     unreachable: RefCell<BTreeMap<(BrokerId, BrokerId), Nanos>>,
     /// Notified when a session change requires a broker state change.
@@ -87,6 +87,11 @@ pub(crate) struct Session {
     pending_state: Option<(i64, BrokerState)>,
     /// The highest format level that the broker supports.
     pub(crate) formats_known: i16,
+    /// How many registrations of other processes with this broker's id were rejected on this
+    /// connection. Only the first one after each heartbeat counts.
+    duplicates: u32,
+    /// Whether one was rejected since the last heartbeat.
+    has_new_duplicate: bool,
 }
 
 /// A broker heartbeat.
@@ -156,9 +161,6 @@ impl Controller {
             self.controller_since().ok_or(ControllerError::NotController)?;
             return Ok((self.handle_balancer_request(command), Offset::ZERO));
         }
-        if let Command::Elect { kind: Election::Unclean, .. } = command {
-            self.await_log_ends().await;
-        }
         let _guard = self.command_lock.acquire(1).await;
         self.wait_until_applied().await?;
         self.execute(command).await
@@ -186,9 +188,7 @@ impl Controller {
         self.extend_sessions_after_pause();
         let image = node.state.borrow().image.clone();
         if let Command::RegisterBroker(request) = &command
-            && let Err(error) = check_superseded(&image, &request.broker)
-                .and_then(|()| self.check_duplicate_registration(&image, &request.broker))
-                .and_then(|()| self.claim_endpoints(&image, &request.broker))
+            && let Err(error) = self.check_registration(&image, &request.broker)
         {
             return Ok((Reply::Registered(Err(error)), image.version()));
         }
@@ -273,70 +273,6 @@ impl Controller {
             .filter(|(_, at)| now.since(**at) < UNREACHABLE_FOR)
             .map(|(pair, _)| *pair)
             .collect()
-    }
-
-    /// Rejects a registration from a different directory while a broker with the same ID has a live
-    /// session. `Rules` covers only serving brokers; one that is registered but still fenced is
-    /// visible only through its heartbeats.
-    fn check_duplicate_registration(
-        &self,
-        image: &Image,
-        request: &BrokerRecord,
-    ) -> Result<(), CommandError> {
-        let known = image.broker(request.broker).filter(|it| it.directory != request.directory);
-        let sessions = self.sessions.borrow();
-        let session = known.and_then(|known| sessions.get(&known.broker));
-        if session.is_some_and(|it| it.expires_at > self.node.world.now()) {
-            let message = format!("Another broker with id {} is alive.", request.broker);
-            return Err(CommandError { code: ErrorCode::DuplicateBrokerRegistration, message });
-        }
-        Ok(())
-    }
-
-    /// Rejects a registration that advertises an address of another running broker.
-    fn claim_endpoints(&self, image: &Image, request: &BrokerRecord) -> Result<(), CommandError> {
-        let (now, since) = (self.node.world.now(), self.controller_since());
-        let (sessions, mut registered_at) =
-            (self.sessions.borrow(), self.registered_at.borrow_mut());
-        let is_running = |other: &&BrokerRecord| {
-            let grace = since.filter(|_| other.state != BrokerState::Fenced);
-            let grace = grace.map(|since| since + self.session_timeout);
-            let session = sessions.get(&other.broker).map(|it| it.expires_at).or(grace);
-            let startup = registered_at.get(&other.broker).map(|at| *at + STARTUP_TIMEOUT);
-            session.max(startup).is_some_and(|until| until > now)
-        };
-        for other in image.brokers().filter(|it| it.broker != request.broker).filter(is_running) {
-            if let Some(shared) = shared_endpoint(request, other) {
-                let message = format!(
-                    "Broker {} already advertises {}:{}. Give each broker its own --advertise \
-                     address.",
-                    other.broker, shared.host, shared.port
-                );
-                return Err(CommandError { code: ErrorCode::InvalidRegistration, message });
-            }
-        }
-        registered_at.retain(|_, at| now.since(*at) < STARTUP_TIMEOUT);
-        registered_at.insert(request.broker, now);
-        Ok(())
-    }
-
-    /// The command that fences an expired broker whose ID is being registered from a different
-    /// directory. A sole broker is otherwise never fenced, because no other broker could take over.
-    fn fence_expired_duplicate(&self, image: &Image, command: &Command) -> Option<Command> {
-        let Command::RegisterBroker(Registration { broker: registration, .. }) = command else {
-            return None;
-        };
-        let known = image.broker(registration.broker)?;
-        let expiry = self.sessions.borrow().get(&known.broker).map(|it| it.expires_at);
-        let until = expiry.unwrap_or(self.controller_since()? + self.session_timeout);
-        let is_expired = until <= self.node.world.now() && known.state != BrokerState::Fenced;
-        (is_expired && known.directory != registration.directory).then_some(
-            Command::SetBrokerState {
-                broker: known.broker,
-                epoch: known.epoch,
-                state: BrokerState::Fenced,
-            },
-        )
     }
 
     /// Waits until the whole log has been applied. The previous command may have timed out after
@@ -442,7 +378,11 @@ impl Controller {
             BrokerState::Serving if handle_heartbeat.leaving => Some(BrokerState::Leaving),
             BrokerState::Fenced | BrokerState::Serving | BrokerState::Leaving => None,
         };
+        let previous = self.sessions.borrow().get(&handle_heartbeat.broker).copied();
+        let previous = previous.filter(|it| it.connection == handle_heartbeat.connection);
         let session = Session {
+            duplicates: previous.map_or(0, |it| it.duplicates + u32::from(it.has_new_duplicate)),
+            has_new_duplicate: false,
             expires_at: self.node.world.now() + self.session_timeout,
             connection: handle_heartbeat.connection,
             pending_state: wants.map(|state| (handle_heartbeat.epoch, state)),

@@ -2,7 +2,7 @@
 //! identified by an Identify request.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -46,6 +46,8 @@ pub(crate) struct LocalIdentity {
     pub(crate) generation: Cell<u32>,
     /// The highest recovery generation that a coordinator of this cluster has reported.
     pub(crate) newest_generation: Cell<u32>,
+    /// The addresses of the cluster members that have connected while this coordinator had none.
+    pub(crate) callers: RefCell<BTreeSet<String>>,
 }
 
 impl LocalIdentity {
@@ -75,6 +77,8 @@ impl LocalIdentity {
 pub(crate) struct PeerInfo {
     pub(crate) id: u32,
     pub(crate) disk: u64,
+    /// The address that the peer announces, which may differ from the one that reached it.
+    pub(crate) address: String,
     pub(crate) cluster_id: Option<String>,
     pub(crate) quorum: String,
     /// The highest format level that the peer supports.
@@ -89,6 +93,8 @@ pub(crate) struct Links {
     pub(crate) me: Rc<LocalIdentity>,
     gate: Gate,
     links: RefCell<BTreeMap<String, Rc<Link>>>,
+    /// The quorum's address of each disk.
+    pub(crate) committed: RefCell<BTreeMap<u64, String>>,
 }
 
 #[derive(Default)]
@@ -98,13 +104,15 @@ struct Link {
     error: RefCell<Option<String>>,
     /// The size of the entries sent since the last Identify request.
     entry_bytes: Cell<u64>,
+    /// Set when the address is no longer needed.
+    is_abandoned: Cell<bool>,
 }
 
 impl Links {
     /// Creates an empty set of connections. All connections end when `gate` closes.
     pub(crate) fn new(world: &World, me: &Rc<LocalIdentity>, gate: &Gate) -> Self {
         let (world, me, gate) = (world.clone(), Rc::clone(me), gate.clone());
-        Self { world, me, gate, links: RefCell::default() }
+        Self { world, me, gate, links: RefCell::default(), committed: RefCell::default() }
     }
 
     /// Starts maintaining a connection to `address`, unless one is already maintained.
@@ -122,6 +130,19 @@ impl Links {
             link.open.take();
         };
         self.world.spawn(TaskClass::Serve, task);
+    }
+
+    /// Stops connecting to the unreachable addresses that are neither configured nor `is_needed`.
+    pub(crate) fn retain(&self, is_needed: impl Fn(&str) -> bool) {
+        let is_configured = |address| {
+            self.me.quorum.split(',').any(|it| it.split_once('@').unzip().1 == Some(address))
+        };
+        let mut links = self.links.borrow_mut();
+        let unneeded = links.iter().filter(|(address, link)| {
+            link.error.borrow().is_some() && !is_needed(address) && !is_configured(address.as_str())
+        });
+        unneeded.for_each(|(_, link)| link.is_abandoned.set(true));
+        links.retain(|_, link| !link.is_abandoned.get());
     }
 
     /// Sends a Raft message to its recipient. It is dropped if there is no connection, which Raft
@@ -145,7 +166,9 @@ impl Links {
 
     fn link(&self, disk: u64) -> Option<(Rc<Link>, Peer)> {
         let links = self.links.borrow();
-        links.values().find_map(|link| {
+        // Another address with the same disk ID may lead to a copy of the directory.
+        let committed = self.committed.borrow().get(&disk).and_then(|it| links.get(it));
+        committed.into_iter().chain(links.values()).find_map(|link| {
             let open = link.open.borrow();
             open.as_ref()
                 .filter(|(reported, _)| reported.disk == disk)
@@ -168,7 +191,7 @@ impl Links {
 
 impl Link {
     async fn keep_open(&self, world: &World, me: &LocalIdentity, address: &str) {
-        loop {
+        while !self.is_abandoned.get() {
             let cluster_id = me.cluster_id.borrow().clone();
             let config = PeerConfig {
                 name: format!("coordinator {}", me.id),
@@ -214,6 +237,7 @@ impl Link {
             let reported = PeerInfo {
                 id: identity.id,
                 disk: identity.disk,
+                address: identity.address.to_owned(),
                 cluster_id: identity.cluster_id.map(str::to_owned),
                 quorum: identity.quorum.to_owned(),
                 formats_known: peer.formats_known(),

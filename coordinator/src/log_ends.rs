@@ -3,21 +3,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use metadata::Image;
 use metadata::control::LogEnd;
-use metadata::record::BrokerState;
 use metadata::recovery::awaits_log_ends;
 use protocol::mutation::{self, Bug};
 use protocol::{BrokerId, LeaderEpoch, Offset, TopicPartition, formats};
-
-use crate::controller::Controller;
-
-/// How long a requested unclean election waits for missing reports. Brokers report every second,
-/// and wait two seconds for the result of a command.
-const REPORTS_TIMEOUT: Duration = Duration::from_millis(1_500);
-const REPORTS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The latest report of each replica of the partitions that wait after a quorum recovery.
 #[derive(Default)]
@@ -74,8 +65,9 @@ impl LeaderlessLogs {
     }
 
     /// The candidate whose unclean election loses the fewest records: as in KIP-966, the one with
-    /// the newest epoch and then the longest log. If a report is missing, as from an older release,
-    /// it is the first candidate that is not known to be empty.
+    /// the newest epoch and then the highest end offset. In a tie, it is one that has not missed a
+    /// DeleteRecords. If a report is missing, as from an older release, it is the first candidate
+    /// that is not known to be empty.
     pub(crate) fn most_complete(
         &self,
         image: &Image,
@@ -85,7 +77,7 @@ impl LeaderlessLogs {
         let report = |broker: BrokerId| {
             let log = self.current(image, id, broker);
             let log = log.filter(|_| !mutation::on(Bug::LogEndsNotCompared))?;
-            Some((log.end > 0, log.leader_epoch, log.end))
+            Some((log.end > 0, log.leader_epoch, log.end, log.start))
         };
         let mut candidates = candidates.iter().copied();
         if candidates.clone().all(|it| report(it).is_some()) {
@@ -104,36 +96,20 @@ impl LeaderlessLogs {
         is_current.then_some(log)
     }
 
-    /// Whether a partition without a leader lacks the report of one of several running replicas.
-    fn lacks_report(&self, image: &Image) -> bool {
-        let is_running =
-            |id: &&BrokerId| image.broker(**id).is_some_and(|it| it.state == BrokerState::Serving);
-        image.topics().any(|topic| {
-            topic.indexed().any(|(index, it)| {
-                let id = TopicPartition { topic: topic.id, index };
-                let mut running = it.replicas.iter().filter(is_running);
-                it.leader.is_none()
-                    && !awaits_log_ends(it)
-                    && running.clone().count() > 1
-                    && running.any(|broker| self.current(image, id, *broker).is_none())
-            })
-        })
+    /// A candidate for whose report an unclean election must still wait.
+    pub(crate) fn awaited(
+        &self,
+        image: &Image,
+        id: TopicPartition,
+        candidates: &[BrokerId],
+    ) -> Option<BrokerId> {
+        let must_compare = candidates.len() > 1 && image.formats() >= formats::AWAITED_LOG_ENDS;
+        candidates.iter().copied().find(|it| must_compare && self.current(image, id, *it).is_none())
     }
-}
 
-impl Controller {
-    /// Waits briefly for the reports of brokers that have just started, or just found this
-    /// controller.
-    pub(crate) async fn await_log_ends(&self) {
-        let (world, state) = (&self.node.world, &self.node.state);
-        let deadline = world.now() + REPORTS_TIMEOUT;
-        while world.now() < deadline
-            && self.node.controller_term().is_some()
-            && state.borrow().image.formats() >= formats::BALANCER
-            && self.leaderless_logs.borrow().lacks_report(&state.borrow().image)
-        {
-            world.sleep(REPORTS_POLL_INTERVAL).await;
-        }
+    /// The partitions for which `broker` has reported a log.
+    pub(crate) fn reported_by(&self, broker: BrokerId) -> impl Iterator<Item = TopicPartition> {
+        self.reports.keys().filter(move |(_, it)| *it == broker).map(|(id, _)| *id)
     }
 }
 

@@ -168,7 +168,7 @@ impl Members {
 
 /// The next step towards the requested membership, if one is possible. `progress` is the leader's
 /// replication progress, `is_alive` reports whether a disk was recently in contact, and `is_at`
-/// whether the leader has reached a disk at an address.
+/// whether the leader reaches a disk at an address, and the disk announces that address.
 pub(crate) fn next_step(
     members: &Members,
     requests: &QuorumRequests,
@@ -210,7 +210,9 @@ pub(crate) fn next_step(
     };
     let change = requests.applicants.iter().filter(is_reachable).find_map(|(disk, member)| {
         if let Some(known) = members.known.get(disk) {
-            let moved = known != member && members.voters.contains(disk);
+            // If the old address still responds, two processes run on copies of one directory.
+            let moved =
+                known != member && members.voters.contains(disk) && !is_at(*disk, &known.address);
             let (disk, member) = (*disk, member.clone());
             return moved.then_some(Step::Change(MembershipChange::Move { disk, member }));
         }

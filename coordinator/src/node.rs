@@ -238,6 +238,7 @@ impl Node {
             }
             self.consensus.borrow_mut().tick();
             self.process_effects();
+            self.forget_former_addresses();
             self.advance_membership();
             self.transfer_if_stalled();
             self.log_peer_outages(&mut down_warnings);
@@ -419,6 +420,8 @@ impl Node {
     /// record is durable before any later write.
     fn update_links(&self) {
         let state = self.state.borrow();
+        let addresses = state.members.known.iter().map(|(disk, it)| (*disk, it.address.clone()));
+        self.links.committed.replace(addresses.collect());
         let mut known = Quorum::default();
         for member in state.members.known.values() {
             self.links.maintain(&member.address);
@@ -455,13 +458,14 @@ impl Node {
             let consensus = self.consensus.borrow();
             let (progress, state) = (consensus.progress(), self.state.borrow());
             let mut requests = self.requests.borrow_mut();
-            requests.applicants.retain(|disk, _| self.is_alive(*disk));
             // The leader sends itself no Identify, so report its own address here in case it has
             // changed.
             let (own, address) = (consensus.disk(), self.links.me.address.clone());
             requests.applicants.insert(own, Member { id: self.links.me.id, address });
             let leader = (consensus.disk(), consensus.commit(), &progress[..]);
-            let is_at = |disk, at: &str| self.links.peer_info(at).is_some_and(|it| it.disk == disk);
+            let is_at = |disk, at: &str| {
+                self.links.peer_info(at).is_some_and(|it| it.disk == disk && it.address == at)
+            };
             next_step(&state.members, &requests, leader, |disk| self.is_alive(disk), is_at)
         };
         match step {

@@ -167,8 +167,9 @@ impl Controller {
                 Reply::Noted
             }
             Command::AlterScram(alter) => Reply::AlteredScram(draft.alter_scram(&alter)),
-            Command::ReportLogEnds { logs, .. } => {
+            Command::ReportLogEnds { broker, logs } => {
                 draft.elect_from_log_ends(&logs, now_ms);
+                draft.elect_reported(broker);
                 Reply::Noted
             }
             Command::ReportUnreachable { peer, .. } => {

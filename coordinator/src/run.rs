@@ -156,6 +156,7 @@ async fn serve_disk(
         cluster_id: RefCell::new(directory.ballot.cluster_id.clone()),
         generation: Cell::new(0),
         newest_generation: Cell::new(0),
+        callers: RefCell::default(),
     });
     let gate = Gate::new();
     let server = Server::new(world, &me, &gate, config.connections_max);
@@ -207,8 +208,7 @@ async fn open(
     links: &Links,
 ) -> Result<OpenedDirectory, StartError> {
     let opened = if directory.ballot.cluster_id.is_empty() {
-        let found =
-            bootstrap::find(world, me, (directory.quorum(), &config.initial_state), links).await;
+        let found = bootstrap::find(world, me, (directory.quorum(), config), links).await;
         if let Some(why) = formats::too_new(found.formats, formats::NEWEST) {
             return Err(StartError::Formats(why));
         }

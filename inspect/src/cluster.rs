@@ -62,7 +62,7 @@ pub struct ClusterReport {
     #[serde(default)]
     pub default_replication_factor: Option<usize>,
     /// The retention defaults on which the brokers' configuration files disagree, each with the ids
-    /// of the brokers whose files would keep less data than another's.
+    /// of the brokers whose value is not the one that applies.
     #[serde(default)]
     pub retention_mismatches: Vec<(String, Vec<i32>)>,
     /// The state of the partitions.

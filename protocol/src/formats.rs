@@ -57,6 +57,9 @@ pub const SNAPSHOT_REMOVAL_OFFSET: i16 = 11;
 /// From this level on, the metadata holds the retention defaults of each broker's file.
 pub const RETENTION_DEFAULTS: i16 = 12;
 
+/// From this level on, an unclean election waits for the log ends of all running replicas.
+pub const AWAITED_LOG_ENDS: i16 = 12;
+
 /// The highest level that this release supports.
 pub const NEWEST: i16 = RETENTION_DEFAULTS;
 
@@ -100,7 +103,8 @@ pub const LEVELS: &[(i16, &str)] = &[
     ),
     (
         RETENTION_DEFAULTS,
-        "if the brokers' files have different retention defaults, all brokers apply the longest",
+        "if the brokers' files have different retention defaults, all brokers apply the longest; \
+         an unclean election waits to compare the running replicas",
     ),
 ];
 

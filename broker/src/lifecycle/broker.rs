@@ -19,14 +19,14 @@ use std::time::Duration;
 use futures_lite::future::or;
 use runtime::sync::oneshot;
 use runtime::{
-    IoBackend, ListenOptions, MeshBuilder, PortClaim, ShardContext, ShardId, ShardsConfig,
-    TaskClass, World, block_on_with, run_shards,
+    ListenOptions, MeshBuilder, PortClaim, ShardContext, ShardId, ShardsConfig, TaskClass, World,
+    block_on_with, run_shards,
 };
 use storage::{Log, Store, StoreConfig};
 
 use crate::cluster::link::{ControllerLink, disk, find_cluster};
 use crate::cluster::maintenance;
-use crate::config::{BrokerConfig, Membership, ServingInfo, StartError};
+use crate::config::{BrokerConfig, ServingInfo, StartError};
 use crate::controller_client::decide::{ensure_node_key, finalize_features};
 use crate::coordinators::internal_topics;
 use crate::lifecycle::accept::accept_all;
@@ -159,7 +159,7 @@ fn run_inner(mut config: BrokerConfig, on_ready: OnReady) -> Result<(), StartErr
     runtime::block_stop_signals().map_err(machine)?;
     let cluster = match config.cluster_id.take() {
         Some(known) => known,
-        None => match fetch_cluster_id(&config.membership, config.io)? {
+        None => match fetch_cluster_id(&config)? {
             Some(cluster_id) if !runtime::has_received_stop_signal() => cluster_id,
             Some(_) | None => return Ok(()),
         },
@@ -231,7 +231,7 @@ async fn serve_all(
     let Some(world) = shards.first().map(|it| it.world.clone()) else { return Ok(()) };
     let cluster = match config.cluster_id.take() {
         Some(known) => known,
-        None => match find_cluster(&world, &config.membership, "broker").await? {
+        None => match find_cluster(&world, &config.membership, config.log_dirs()).await? {
             Some(cluster_id) => cluster_id,
             None => return Ok(()),
         },
@@ -277,15 +277,13 @@ async fn run_shard(context: ShardContext, shared: Arc<Shared>) -> Result<(), Str
 
 /// Fetches the cluster id from the coordinators. Returns `None` if the process is stopped before
 /// one responds.
-fn fetch_cluster_id(
-    membership: &Membership,
-    io: Option<IoBackend>,
-) -> Result<Option<String>, StartError> {
+fn fetch_cluster_id(broker: &BrokerConfig) -> Result<Option<String>, StartError> {
+    let io = broker.io;
     let config = ShardsConfig { shards: 1, name: "corelog".into(), io, ..ShardsConfig::default() };
-    let membership = membership.clone();
+    let (membership, log_dirs) = (broker.membership.clone(), broker.log_dirs().to_vec());
     let results = run_shards(&config, move |context| {
-        let membership = membership.clone();
-        async move { find_cluster(&context.world, &membership, "broker").await }
+        let (membership, log_dirs) = (membership.clone(), log_dirs.clone());
+        async move { find_cluster(&context.world, &membership, &log_dirs).await }
     });
     let results = results.map_err(|error| StartError::Machine(error.to_string()))?;
     results.into_iter().next().unwrap_or(Ok(None))

@@ -28,6 +28,15 @@ pub(crate) fn live<'a>(
     endpoints_or_own(shard, image, alive, listener)
 }
 
+/// Returns the endpoint of `listener` on every registered broker.
+pub(crate) fn registered<'a>(
+    shard: &'a Shard,
+    image: &'a Image,
+    listener: &str,
+) -> Vec<BrokerEndpoint<'a>> {
+    endpoints_or_own(shard, image, image.brokers(), listener)
+}
+
 /// How long a broker fenced for missing heartbeats is still listed to Kafka clients. Together with
 /// the time until fencing this equals Apache Kafka's 9 s, so a briefly paused broker does not
 /// disappear for clients.

@@ -88,11 +88,5 @@ pub(crate) fn serve(
 /// Runs before a coordinator in the same process starts, because that could take its id back too.
 fn check_not_replaced(config: &BrokerConfig) -> Result<(), CliError> {
     let file = config.log_dirs()[0].join(broker::config::REPLACED_FILE);
-    let Ok(reason) = std::fs::read_to_string(&file) else { return Ok(()) };
-    Err(CliError::Unfinished(format!(
-        "{reason}. To use this directory anyway and give up the other one's records, stop the \
-         other broker and rename {} to '{}'",
-        file.display(),
-        broker::config::TAKEOVER_FILE
-    )))
+    std::fs::read_to_string(file).map_or(Ok(()), |reason| Err(CliError::Unfinished(reason)))
 }

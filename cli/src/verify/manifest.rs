@@ -14,7 +14,7 @@ const VERSION_WITH_SETS: u32 = 3;
 /// Manifest version used when the format level is above 1.
 const VERSION_WITH_LEVEL: u32 = 4;
 /// The highest format level that this release can read.
-const LEVEL_MAX: u32 = 11;
+const LEVEL_MAX: u32 = 12;
 const CLUSTER_ID_BYTES_MAX: usize = 256;
 
 /// The manifest fields that the other checks need.

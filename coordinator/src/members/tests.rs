@@ -36,7 +36,13 @@ fn next(
     let known = all.map(|disk| (disk, member(id(disk)))).collect();
     let members = Members { voters, learners, known };
     let leader = (disk("1a"), 9, &progress[..]);
-    next_step(&members, requests, leader, |it| !disks(dead).contains(&it), |_, at| at != "wrong:1")
+    let announced = |disk| requests.applicants.get(&disk).map(|it| it.address.as_str());
+    let is_at = |disk, at: &str| match announced(disk) {
+        Some("wrong:1") => false,
+        Some("copy:1") => true,
+        address => address == Some(at),
+    };
+    next_step(&members, requests, leader, |it| !disks(dead).contains(&it), is_at)
 }
 
 #[test]
@@ -67,6 +73,8 @@ fn next_step_matches_the_table() {
         requests.applicants.values_mut().for_each(|it| it.address = "wrong:1".to_owned());
         requests
     };
+    let mut copied = moves("2a");
+    copied.applicants.values_mut().for_each(|it| it.address = "copy:1".to_owned());
     let three = "1a 2a 3a";
     // Voters, learners, unresponsive, lagging │ requests │ next step
     let cases = [
@@ -91,6 +99,7 @@ fn next_step_matches_the_table() {
         // Address changes.
         ((three, "", "", ""), moves("2a"), moved("2a")),
         ((three, "", "", ""), applies("2a"), None),
+        ((three, "", "", ""), copied, None),
         // No address is committed before the leader has reached it.
         ((three, "", "", ""), unreachable(moves("2a")), None),
         ((three, "", "", ""), unreachable(invited("4a")), None),

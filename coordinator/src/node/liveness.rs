@@ -23,6 +23,17 @@ impl Node {
         Some(self.world.now().since(last_contact.unwrap_or(self.started_at)))
     }
 
+    /// Drops the applicants that are down, and the connections to addresses that no node has now.
+    pub(super) fn forget_former_addresses(&self) {
+        let (state, mut requests) = (self.state.borrow(), self.requests.borrow_mut());
+        requests.applicants.retain(|disk, _| self.is_alive(*disk));
+        let nodes = state.members.known.values().chain(requests.applicants.values());
+        // Before its first snapshot, a new node knows the quorum only from its directory.
+        if !state.members.known.is_empty() {
+            self.links.retain(|address| nodes.clone().any(|it| it.address == address));
+        }
+    }
+
     /// Logs when another coordinator goes down and when it returns. `warned_at` holds the time of
     /// the last warning about each disk.
     pub(super) fn log_peer_outages(&self, warned_at: &mut BTreeMap<u64, Nanos>) {

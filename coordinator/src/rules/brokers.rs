@@ -30,38 +30,23 @@ pub(super) fn clock_epoch(now_ms: i64) -> LeaderEpoch {
     i32::try_from(seconds).ok().and_then(LeaderEpoch::new).unwrap_or_default()
 }
 
-/// Rejects a directory that had the broker id before another directory took it over, if it is on
-/// another host, or if the other directory has records that no other broker has. The registration
-/// would give up that directory's replicas.
-///
-/// A broker that started once without its disk may thus return to it. An operator overrides the
-/// check by making the broker send the epoch 0 of a new directory.
+/// Rejects a directory that had the broker id before another directory served with it. The
+/// registration would give up that directory's replicas, and nothing shows which of the two the
+/// operator wants. To override the check, a broker sends the epoch 0 of a new directory.
 pub(crate) fn check_superseded(image: &Image, request: &BrokerRecord) -> Result<(), CommandError> {
-    let broker = request.broker;
-    let Some(known) = image.broker(broker).filter(|it| it.directory != request.directory) else {
-        return Ok(());
-    };
-    if request.epoch <= 0
-        || request.epoch > known.served
-        || mutation::on(Bug::ReplacedHostRegisters)
-    {
+    let known = image.broker(request.broker).filter(|it| it.directory != request.directory);
+    let Some(known) = known else { return Ok(()) };
+    // A sole broker serves from its registration on, which leaves `served` unchanged.
+    let served = if known.state == BrokerState::Fenced { known.served } else { known.epoch };
+    if !(1..=served).contains(&request.epoch) || mutation::on(Bug::ReplacedHostRegisters) {
         return Ok(());
     }
-    let hosts =
-        |it: &BrokerRecord| BTreeSet::from_iter(it.endpoints.iter().map(|it| it.host.clone()));
-    let is_only_copy = |it: &super::Partition| {
-        let mut complete = it.in_sync.iter().chain(&it.eligible).peekable();
-        complete.peek().is_some() && complete.all(|it| *it == broker)
-    };
-    let mut topics = image.topics().chain(image.deleted_topics().map(|it| &it.topic));
-    let reason = if hosts(known) != hosts(request) {
-        format!("at {}", Vec::from_iter(hosts(known)).join(", "))
-    } else if let Some(topic) = topics.find(|it| it.partitions.iter().any(is_only_copy)) {
-        format!("that has the only complete copy of a partition of topic '{}'", topic.name)
-    } else {
-        return Ok(());
-    };
-    let message = format!("broker {broker} has since run with another data directory {reason}");
+    let hosts = BTreeSet::from_iter(known.endpoints.iter().map(|it| it.host.as_str()));
+    let message = format!(
+        "broker {} has since run with another data directory, at {}",
+        known.broker,
+        Vec::from_iter(hosts).join(", ")
+    );
     Err(CommandError::new(ErrorCode::StaleBrokerEpoch, message))
 }
 

@@ -2,12 +2,31 @@
 
 use metadata::control::Election;
 use metadata::image::Partition;
-use protocol::{ErrorCode, TopicPartition};
+use protocol::{BrokerId, ErrorCode, TopicPartition};
 
 use super::leader_and_isr::PartitionPolicy;
 use super::{CommandError, Draft};
 
+/// The error of an unclean election that cannot compare the replicas yet.
+fn unreported(broker: BrokerId) -> CommandError {
+    let message = format!(
+        "Broker {broker} has not yet reported how complete its replica is. Try again, or stop that \
+         broker to elect without it."
+    );
+    CommandError::new(ErrorCode::ReplicaNotAvailable, message)
+}
+
 impl Draft<'_> {
+    /// Holds the automatic unclean elections that have waited for the log ends of `broker`.
+    pub(super) fn elect_reported(&mut self, broker: BrokerId) {
+        for id in self.controller.leaderless_logs.reported_by(broker) {
+            let policy = self.image.topic(id.topic).map(|topic| self.policy_for(id, topic));
+            if let Some(policy) = policy.filter(|it| it.unclean) {
+                self.update_partition(policy, |_| {});
+            }
+        }
+    }
+
     pub(super) fn elect(
         &mut self,
         partitions: Option<Vec<TopicPartition>>,
@@ -78,7 +97,7 @@ impl Draft<'_> {
                     );
                 }
                 let record = partition.to_record(policy.id.topic, policy.id.index);
-                let Some(winner) = self.unclean_candidate(&record) else {
+                let Some(winner) = self.unclean_candidate(&record).map_err(unreported)? else {
                     let message = if partition.adding.iter().any(|it| self.is_active(*it)) {
                         "Only a partial copy of the balancer is alive. To elect it, first reassign \
                          the partition to its broker."

@@ -104,10 +104,13 @@ impl Draft<'_> {
         policies
     }
 
-    /// The active replica with the most complete log, or else the first. One that the balancer is
-    /// adding does not count: it may be empty, and its election would complete the move and delete
-    /// the log that it was copying.
-    pub(super) fn unclean_candidate(&self, partition: &PartitionRecord) -> Option<BrokerId> {
+    /// The active replica with the most complete log. One that the balancer is adding does not
+    /// count: it may be empty, and its election would complete the move and delete the log that it
+    /// was copying. The error is a replica that has yet to report its log.
+    pub(super) fn unclean_candidate(
+        &self,
+        partition: &PartitionRecord,
+    ) -> Result<Option<BrokerId>, BrokerId> {
         let id = TopicPartition { topic: partition.topic, index: partition.index };
         let is_partial = |it: &BrokerId| {
             partition.adding.contains(it) && self.image.balancer().move_of(id).is_some()
@@ -115,7 +118,11 @@ impl Draft<'_> {
         let is_active = |it: &BrokerId| self.replica_state(*it, id) == BrokerState::Serving;
         let candidates = partition.replicas.iter().filter(|it| is_active(it) && !is_partial(it));
         let candidates = Vec::from_iter(candidates.copied());
-        self.controller.leaderless_logs.most_complete(&self.image, id, &candidates)
+        let logs = &self.controller.leaderless_logs;
+        match logs.awaited(&self.image, id, &candidates) {
+            Some(broker) => Err(broker),
+            None => Ok(logs.most_complete(&self.image, id, &candidates)),
+        }
     }
 
     /// Applies `change` to a partition, recomputes its leader and ISR, and adds a record if
@@ -143,7 +150,8 @@ impl Draft<'_> {
         // a reassignment, such a replica can be elected in the same record.
         let in_sync = if before.leader.is_some() { after.in_sync.clone() } else { Vec::new() };
         let disk = |broker| self.image.replica_disk_state(broker, id);
-        let unclean = |it: &PartitionRecord| is_unclean.then(|| self.unclean_candidate(it))?;
+        let unclean =
+            |it: &PartitionRecord| is_unclean.then(|| self.unclean_candidate(it).ok()?)?;
         let state = |broker| self.replica_state(broker, id);
         reconcile(&mut after, state, disk, unclean, policy.in_sync_min);
         if after == before {

@@ -51,6 +51,12 @@ impl Connection {
         let identity = CoordinatorIdentity::read(frame)?;
         self.nodes.check(Node::Coordinator(identity.id)).map_err(identity_mismatch)?;
         self.server.me.observe(&identity);
+        let mut callers = self.server.me.callers.borrow_mut();
+        let is_invited =
+            self.server.me.cluster_id.borrow().is_empty() && identity.cluster_id.is_some();
+        if is_invited && callers.len() < crate::config::MEMBERS_MAX {
+            callers.insert(identity.address.to_owned());
+        }
         // A coordinator of an earlier recovery generation must empty its directory before it joins.
         if let Some(controller) = &*self.server.controller.borrow()
             && controller.node.check_generation()
@@ -74,6 +80,17 @@ impl Connection {
                 let is_member = node.state.borrow().members.disks_of(member.id).next().is_some();
                 if is_member || node.requests.borrow().invited.contains(&member.id) {
                     node.links.maintain(&member.address);
+                    let first = known.and_then(|it| node.links.peer_info(&it.address));
+                    if let Some(first) =
+                        first.filter(|it| it.disk == identity.disk && it.address != member.address)
+                    {
+                        tracing::error!(
+                            coordinator = member.id,
+                            address = first.address,
+                            ignored = member.address,
+                            "two processes run on copies of one coordinator directory; stop the ignored one and empty its directory"
+                        );
+                    }
                     if let Some(error) = node.links.connect_error(&member.address) {
                         tracing::warn!(
                             coordinator = member.id,
@@ -106,6 +123,16 @@ impl Connection {
             if others >= crate::config::MEMBERS_MAX {
                 let why = "a quorum cannot have more than 9 coordinators".to_owned();
                 return Err(RequestError::Rejected(ErrorCode::InvalidRequest, why));
+            }
+            let state = node.state.borrow();
+            let mut voters =
+                state.members.voters.iter().filter_map(|it| state.members.known.get(it));
+            if let Some(voter) = voters.find(|it| it.id == id && it.address != address) {
+                let why = format!(
+                    "coordinator {id} is a voter at {}; to move it, start it with the new address in its own quorum list",
+                    voter.address
+                );
+                return Err(RequestError::Rejected(ErrorCode::DuplicateVoter, why));
             }
             node.invite(id, &address);
         }

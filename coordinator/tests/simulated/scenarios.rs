@@ -320,6 +320,45 @@ fn coordinator_can_change_its_address_and_keep_its_disk() {
 }
 
 #[test]
+fn coordinator_that_is_configured_alone_rejoins_its_quorum_with_a_new_disk() {
+    run_scenario(17, |sim, world| async move {
+        let quorum = Quorum::new(&sim, 3);
+        quorum.start_all(3);
+        let mut client = ControllerClient::new(&world, 3);
+        until_voters(&mut client, &[1, 2, 3]).await;
+        quorum.replace_disk(1, 1);
+        world.sleep(Duration::from_secs(5)).await;
+        let mut config = quorum.config(1);
+        config.quorum = coordinator::Quorum::alone(1, address(1));
+        quorum.start_with(config);
+        world.sleep(Duration::from_secs(5)).await;
+        until_voters(&mut ControllerClient::new(&world, 3), &[1, 2, 3]).await;
+    });
+}
+
+#[test]
+fn coordinators_stop_connecting_to_a_former_address() {
+    run_scenario(16, |sim, world| async move {
+        let quorum = Quorum::new(&sim, 3);
+        quorum.start_all(3);
+        let mut client = ControllerClient::new(&world, 3);
+        until_voters(&mut client, &[1, 2, 3]).await;
+        for there in ["10.0.0.3:9501", "10.0.0.3:9502"] {
+            quorum.kill(3);
+            let mut config = quorum.config(3);
+            let named = quorum.named.to_string().replace(&address(3), there);
+            config.quorum = coordinator::Quorum::parse(&named).unwrap();
+            config.listen = there.parse().unwrap();
+            quorum.start_with(config);
+            world.sleep(Duration::from_secs(5)).await;
+        }
+        let former = "10.0.0.3:9501".parse().unwrap();
+        let listener = sim.world(machine(3)).listen(former, Default::default()).await.unwrap();
+        assert!(world.timeout(Duration::from_secs(5), listener.accept()).await.is_err());
+    });
+}
+
+#[test]
 fn controller_does_not_commit_its_own_unreachable_address() {
     run_scenario(15, |sim, world| async move {
         let quorum = Quorum::new(&sim, 3);

@@ -7,10 +7,12 @@ use std::collections::BTreeMap;
 use protocol::BrokerId;
 use protocol::mutation::{self, Bug};
 
-use super::retention::{OFFSETS_RETENTION, RETENTION_DEFAULTS, safest};
+use super::retention::{
+    CLEANUP_POLICY, COMPACTION_LAG, OFFSETS_RETENTION, RETENTION_DEFAULTS, safest,
+};
 use super::{
-    BROKER_CONFIGS, Change, ConfigKey, GROUP_CONFIGS, Listing, Source, Synonym, TOPIC_CONFIGS,
-    UNUSED_BROKER_CONFIGS, broker_key, canonical,
+    BROKER_CONFIGS, Change, Cleanup, ConfigKey, GROUP_CONFIGS, Listing, Source, Synonym,
+    TOPIC_CONFIGS, UNUSED_BROKER_CONFIGS, broker_key, canonical, topic_key,
 };
 use crate::image::{ConfigMap, Image};
 use crate::record::Resource;
@@ -24,8 +26,10 @@ pub struct Layers<'a> {
     cluster: Option<&'a ConfigMap>,
     /// The broker's static startup configuration.
     at_start: &'a ConfigMap,
-    /// This broker's id, and the retention defaults of all brokers' files.
-    retention_defaults: Option<(BrokerId, &'a BTreeMap<BrokerId, ConfigMap>)>,
+    /// This broker's id; `None` for a coordinator.
+    id: Option<BrokerId>,
+    /// The retention defaults of all brokers' files.
+    retention_defaults: &'a BTreeMap<BrokerId, ConfigMap>,
 }
 
 /// One config as DescribeConfigs reports it.
@@ -65,7 +69,8 @@ impl<'a> Layers<'a> {
         let broker = broker.into();
         Self {
             broker: broker.and_then(|broker| image.configs(&Resource::Broker(broker))),
-            retention_defaults: broker.map(|broker| (broker, image.retention_defaults())),
+            id: broker,
+            retention_defaults: image.retention_defaults(),
             cluster: image.configs(&Resource::BrokerDefault),
             at_start,
         }
@@ -96,14 +101,29 @@ impl<'a> Layers<'a> {
         longest.trim().parse().ok().filter(|it| *it > 0).unwrap_or(i64::MAX)
     }
 
-    /// Returns `own`, the default of `name` in this broker's file, unless `name` is one of
-    /// [`RETENTION_DEFAULTS`] and another broker's file keeps more data.
+    /// Returns `own`, the default of `name` in this process's file, unless `name` is one of
+    /// [`RETENTION_DEFAULTS`] and another broker's file keeps more data. A coordinator's file does
+    /// not count once a broker has reported its own.
     fn safest_default(&self, name: &str, own: Cow<'a, str>) -> Cow<'a, str> {
-        let shared = self.retention_defaults.filter(|_| RETENTION_DEFAULTS.contains(&name));
-        let shared = shared.filter(|_| !mutation::on(Bug::OwnRetentionApplied));
-        let Some((broker, all)) = shared else { return own };
-        let others = all.iter().filter(|(id, _)| **id != broker).filter_map(|(_, it)| it.get(name));
-        others.fold(own, |value, other| safest(name, value, other))
+        if !RETENTION_DEFAULTS.contains(&name) || mutation::on(Bug::OwnRetentionApplied) {
+            return own;
+        }
+        let others = self.retention_defaults.iter().filter(|(id, _)| Some(**id) != self.id);
+        let mut others = others.filter_map(|(_, it)| it.get(name));
+        let first = self.id.is_none().then(|| others.next()).flatten();
+        others.fold(first.map_or(own, Cow::from), |value, other| safest(name, value, other))
+    }
+
+    /// Whether the topic with the overrides `own` is compacted by only some of the brokers' files.
+    fn is_compaction_disputed(&self, own: Option<&'a ConfigMap>) -> bool {
+        let Some(key) = topic_key(CLEANUP_POLICY) else { return false };
+        let (policy, source) = self.topic_value(own, key);
+        let mut stored = self.retention_defaults.values().filter_map(|it| it.get(CLEANUP_POLICY));
+        let in_file = self.at_start.get("log.cleanup.policy");
+        matches!(source, Source::StaticBroker | Source::Default)
+            && Cleanup::parse(&policy).compact
+            && (stored.any(|it| !Cleanup::parse(it).compact)
+                || self.id.is_some() && in_file.is_none_or(|it| !Cleanup::parse(it).compact))
     }
 
     /// Returns a topic config's effective value, in the topic's unit, and its source. `own` holds
@@ -113,6 +133,9 @@ impl<'a> Layers<'a> {
         own: Option<&'a ConfigMap>,
         key: &'static ConfigKey,
     ) -> (Cow<'a, str>, Source) {
+        if key.name == COMPACTION_LAG && self.is_compaction_disputed(own) {
+            return (i64::MAX.to_string().into(), Source::Default);
+        }
         if let Some(value) = own.and_then(|own| own.get(key.name)) {
             return (Cow::Borrowed(value), Source::DynamicTopic);
         }

@@ -8,17 +8,18 @@ use std::borrow::Cow;
 
 use protocol::BrokerId;
 
-use super::{Layers, broker_key, list_items, topic_key};
+use super::{Cleanup, Layers, broker_key, topic_key};
 use crate::image::{ConfigMap, Image};
 
-const CLEANUP_POLICY: &str = "cleanup.policy";
+pub(super) const CLEANUP_POLICY: &str = "cleanup.policy";
+pub(super) const COMPACTION_LAG: &str = "min.compaction.lag.ms";
 /// The broker config for how long the offsets of an empty group are kept.
 pub(super) const OFFSETS_RETENTION: &str = "offsets.retention.minutes";
 /// The names in a [`crate::Record::RetentionDefaults`]. All but the last are topic configs.
 pub const RETENTION_DEFAULTS: [&str; 6] = [
     CLEANUP_POLICY,
     "delete.retention.ms",
-    "min.compaction.lag.ms",
+    COMPACTION_LAG,
     "retention.bytes",
     "retention.ms",
     OFFSETS_RETENTION,
@@ -36,15 +37,16 @@ pub fn retention_defaults(at_start: &ConfigMap) -> ConfigMap {
     RETENTION_DEFAULTS.iter().filter_map(|name| Some(((*name).to_owned(), value(name)?))).collect()
 }
 
-/// Returns each default on which the brokers' files disagree, with the brokers whose files would
-/// keep less data than another's.
+/// Returns each default on which the brokers' files disagree, with the brokers whose value is not
+/// the one that applies.
 pub fn retention_mismatches(image: &Image) -> Vec<(&'static str, Vec<BrokerId>)> {
     let mismatch = |name: &'static str| {
         let values =
             || image.retention_defaults().iter().filter_map(|(id, it)| Some((id, it.get(name)?)));
-        let keeps_less =
+        let is_overridden =
             |own: &str| values().any(|(_, other)| safest(name, own.into(), other) != own);
-        let brokers = Vec::from_iter(values().filter(|(_, it)| keeps_less(it)).map(|(id, _)| *id));
+        let brokers =
+            Vec::from_iter(values().filter(|(_, it)| is_overridden(it)).map(|(id, _)| *id));
         (!brokers.is_empty()).then_some((name, brokers))
     };
     RETENTION_DEFAULTS.into_iter().filter_map(mismatch).collect()
@@ -52,13 +54,22 @@ pub fn retention_mismatches(image: &Image) -> Vec<(&'static str, Vec<BrokerId>)>
 
 /// Returns a value of the config `name` that deletes only what both `own` and `other` delete. It is
 /// `own` if that qualifies.
+///
+/// A topic counts as compacted if either value says so, because it then needs keys and snapshots.
+/// [`Layers::topic_value`] suspends the compaction itself.
 pub(super) fn safest<'a>(name: &str, own: Cow<'a, str>, other: &'a str) -> Cow<'a, str> {
     if name == CLEANUP_POLICY {
-        let is_shared = |policy: &str| list_items(other).any(|it| it == policy);
-        if list_items(&own).all(is_shared) {
-            return own;
-        }
-        return Vec::from_iter(list_items(&own).filter(|it| is_shared(it))).join(",").into();
+        let (ours, theirs) = (Cleanup::parse(&own), Cleanup::parse(other));
+        let both = Cleanup {
+            delete: ours.delete && theirs.delete,
+            compact: ours.compact || theirs.compact,
+        };
+        return match both {
+            _ if both == ours => own,
+            Cleanup { delete: true, .. } => "compact,delete".into(),
+            Cleanup { compact: true, .. } => "compact".into(),
+            Cleanup { .. } => "".into(),
+        };
     }
     // A negative number means no limit.
     let limit =
@@ -113,8 +124,8 @@ mod tests {
 
     #[test]
     fn broker_deletes_only_what_all_files_delete() {
-        // Own file, other file, config, applied value, brokers that would keep less
-        for (own, other, name, expected, keeping_less) in [
+        // Own file, other file, config, applied value, brokers with another value
+        for (own, other, name, expected, overridden) in [
             ("", "", "retention.ms", "604800000", &[][..]),
             ("", "log.retention.ms=-1", "retention.ms", "-1", &[1]),
             ("log.retention.hours=-1", "", "retention.ms", "-1", &[2]),
@@ -125,15 +136,39 @@ mod tests {
             ("log.cleaner.delete.retention.ms=0", "", "delete.retention.ms", "86400000", &[1]),
             ("", "log.cleaner.min.compaction.lag.ms=7", "min.compaction.lag.ms", "7", &[1]),
             ("offsets.retention.minutes=1", "", OFFSETS_RETENTION, "10080", &[1]),
-            ("", "log.cleanup.policy=compact", CLEANUP_POLICY, "", &[1, 2]),
-            ("log.cleanup.policy=compact,delete", "", CLEANUP_POLICY, "delete", &[1]),
+            ("", "log.cleanup.policy=compact", CLEANUP_POLICY, "compact", &[1]),
+            ("log.cleanup.policy=delete,compact", "", CLEANUP_POLICY, "delete,compact", &[2]),
+            ("log.cleanup.policy=", "", CLEANUP_POLICY, "", &[2]),
         ] {
             let image = cluster(&[own, other]);
             assert_eq!(applied(&image, own, name), expected, "{own} and {other}");
-            let brokers = Vec::from_iter(keeping_less.iter().copied().map(id));
+            let brokers = Vec::from_iter(overridden.iter().copied().map(id));
             let mismatch = Vec::from_iter((!brokers.is_empty()).then_some((name, brokers)));
             assert_eq!(retention_mismatches(&image), mismatch, "{own} and {other}");
         }
+    }
+
+    #[test]
+    fn compaction_waits_while_the_files_disagree_on_the_policy_of_a_topic() {
+        let (compact, key) = ("log.cleanup.policy=compact", topic_key(COMPACTION_LAG).unwrap());
+        for (other, overrides, expected) in [
+            (compact, "", 0),
+            ("", "", i64::MAX),
+            ("", "min.compaction.lag.ms=5", i64::MAX),
+            ("", "cleanup.policy=compact", 0),
+        ] {
+            let (image, file, own) =
+                (cluster(&[compact, other]), settings(compact), settings(overrides));
+            let (lag, _) = Layers::new(&image, id(1), &file).topic_value(Some(&own), key);
+            assert_eq!(lag, expected.to_string(), "{other} and {overrides}");
+        }
+    }
+
+    #[test]
+    fn controller_takes_the_brokers_defaults_instead_of_its_own() {
+        let (image, file) = (cluster(&["log.retention.ms=5", "log.retention.ms=6"]), settings(""));
+        let key = topic_key("retention.ms").unwrap();
+        assert_eq!(Layers::new(&image, None, &file).topic_value(None, key).0, "6");
     }
 
     #[test]

@@ -138,7 +138,7 @@ impl TopicConfig {
     pub fn resolve(layers: &Layers<'_>, own: Option<&ConfigMap>) -> Self {
         let values = Values { layers, own };
         Self {
-            cleanup: values.cleanup(),
+            cleanup: values.text("cleanup.policy", Cleanup::parse),
             retention_ms: values.limit("retention.ms"),
             retention_bytes: values.limit("retention.bytes"),
             tiering: own.and_then(|own| TieringConfig::resolve(own, |name| values.get(name))),
@@ -172,6 +172,14 @@ impl TopicConfig {
     }
 }
 
+impl Cleanup {
+    /// Parses the value of a `cleanup.policy`.
+    pub(super) fn parse(text: &str) -> Self {
+        let has = |policy| list_items(text).any(|item| item == policy);
+        Self { delete: has("delete"), compact: has("compact") }
+    }
+}
+
 struct Values<'a> {
     layers: &'a Layers<'a>,
     own: Option<&'a ConfigMap>,
@@ -192,13 +200,6 @@ impl Values<'_> {
     /// Returns the effective numeric value; a negative value means no limit and yields `None`.
     fn limit(&self, name: &str) -> Option<u64> {
         u64::try_from(self.get::<i64>(name)).ok()
-    }
-
-    fn cleanup(&self) -> Cleanup {
-        self.text("cleanup.policy", |text| Cleanup {
-            delete: list_items(text).any(|item| item == "delete"),
-            compact: list_items(text).any(|item| item == "compact"),
-        })
     }
 
     fn compression(&self) -> CompressionType {

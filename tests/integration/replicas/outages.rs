@@ -1,5 +1,6 @@
 //! Outages combined with DeleteRecords, retention, open transactions and quorum recovery.
 
+use protocol::kafka::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
 use protocol::kafka::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
 use protocol::kafka::metadata::{MetadataRequest, MetadataResponse};
 
@@ -61,6 +62,23 @@ fn elect_unclean(cluster: &mut Cluster) {
     cluster.brokers[0].kill().unwrap();
     cluster.brokers[1].start().unwrap();
     cluster.await_layout(TIMEOUT, |it| it.topic != "t" || it.leader == 2).unwrap();
+}
+
+#[test]
+fn fenced_broker_is_described_only_on_request() {
+    let Some(mut cluster) = pair("fenced-described", "") else { return };
+    cluster.brokers[1].kill().unwrap();
+    cluster.await_layout(TIMEOUT, |it| it.topic != "t" || !it.is_healthy()).unwrap();
+    for (include_fenced_brokers, expected) in
+        [(false, &[(1, false)][..]), (true, &[(1, false), (2, true)])]
+    {
+        let request = DescribeClusterRequest { include_fenced_brokers, ..Default::default() };
+        let response = connect(&cluster, 1).call(Api::DescribeCluster, 2, &request);
+        let brokers = response.read::<DescribeClusterResponse<'_>>().brokers;
+        assert_eq!(Vec::from_iter(brokers.iter().map(|it| (it.broker_id, it.is_fenced))), expected);
+    }
+    cluster.brokers[1].start().unwrap();
+    finish(cluster);
 }
 
 #[test]

@@ -25,7 +25,9 @@ outage lost
 broker 1 replacement; broker 2 b2
 elect lost 10
 
-# Broker 1 starts once without its disk.
+# Broker 1 starts once without its disk, whose return the operator must then confirm.
 outage unmounted
-broker 2 b2; broker 1 empty; crash 1; broker 1 replacement
+broker 2 b2; broker 1 empty; crash 1
+expect 1 "rename .*replaced to 'takeover'" corelog broker --id 1 --dir replacement --coordinators $coordinators $(ports 1)
+mv replacement/{replaced,takeover}; broker 1 replacement
 elect unmounted 100

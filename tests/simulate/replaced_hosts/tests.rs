@@ -4,9 +4,9 @@ use client::{Admin, NewTopic, Severity};
 use runtime::World;
 
 use super::*;
-use crate::health::{admin_at, eventually, until_healthy};
-use crate::load::connect;
-use crate::machines::{Machines, all_nodes, brokers, coordinators};
+use crate::health::{admin_at, describe_all, eventually, until_healthy};
+use crate::load::{connect, create_topic};
+use crate::machines::{Machines, all_nodes, coordinators};
 
 const ONE: ClusterNode = ClusterNode::Broker(1);
 
@@ -48,18 +48,35 @@ fn brokers_stay_unfenced_when_all_configured_coordinators_are_gone() {
         let (sim, admin) = (&machines.sim, admin_at(&world, ONE).await);
         // A host that is gone does not refuse connections, so each attempt takes its full timeout.
         [7, 8].into_iter().for_each(|id| sim.isolate(ClusterNode::Coordinator(id).machine(), true));
+        create_topic(&connect(&world, false).await, "orders", 4, &[]).await;
         for (round, gone) in (0..3).flat_map(|_| coordinators()).enumerate() {
             world.sleep(Duration::from_secs(5)).await;
             sim.end_process(gone.machine());
-            for _ in 0..50 {
-                world.sleep(Duration::from_millis(100)).await;
-                let live = admin.describe_cluster().await.unwrap().brokers;
-                assert_eq!(live.len(), brokers().count(), "without {gone:?}: {live:?}");
-            }
+            world.sleep(Duration::from_secs(5)).await;
             admin.create_topic(&NewTopic::named(&format!("topic-{round}"))).await.unwrap();
             machines.start(gone);
             until_healthy(&world).await;
         }
+        let topics = describe_all(&world, &admin).await;
+        let mut partitions = topics.iter().flat_map(|it| &it.partitions);
+        assert!(partitions.all(|it| it.leader_epoch == 0), "a leader was fenced: {topics:?}");
+    });
+}
+
+#[test]
+fn broker_starts_although_another_cluster_has_a_configured_address() {
+    const FOREIGN: ClusterNode = ClusterNode::Coordinator(7);
+    let configure = |machines: &mut Machines| {
+        machines.listed_coordinators = Some([FOREIGN].into_iter().chain(coordinators()).collect());
+    };
+    with_cluster(configure, async |machines, world| {
+        let mut other = Machines::new(&machines.sim, 1);
+        other.only_coordinator = Some(7);
+        other.start(FOREIGN);
+        restart_on(&machines, &world, machines.sim.disk(ONE.machine()).kill()).await;
+        assert_eq!(machines.take_failed(), []);
+        let report = admin_at(&world, ONE).await.cluster_report().await.unwrap();
+        assert!(report.brokers.iter().all(|it| it.is_up), "{report:?}");
     });
 }
 
@@ -79,34 +96,41 @@ fn running_broker_exits_when_another_takes_its_id() {
             sim.end_process(ONE.machine());
             machines.start(ONE);
             let error = exit_error(&machines, &world).await;
-            assert!(error.contains("with another data directory at 10.0.0.19"), "{error}");
+            assert!(error.contains("with another data directory, at 10.0.0.19"), "{error}");
         },
     );
 }
 
 #[test]
-fn previous_disk_returns_by_itself_only_if_the_current_one_has_no_only_copy() {
+fn empty_or_copied_directory_does_not_wait_for_an_id_that_stays_in_use() {
+    with_cluster(
+        |_| {},
+        async |machines, world| {
+            let copy = restart_on(&machines, &world, machines.sim.disk(ONE.machine()).kill()).await;
+            for disk in [SimDisk::new(1), copy] {
+                let error = start_on_spare_machine(&machines.sim, ONE, disk).await;
+                assert!(error.contains("another process keeps running as broker 1"), "{error}");
+            }
+        },
+    );
+}
+
+#[test]
+fn previous_disk_returns_only_with_the_takeover_file() {
     with_cluster(
         |_| {},
         async |machines, world| {
             let original = restart_on(&machines, &world, SimDisk::new(1)).await;
-            until_healthy(&world).await;
-            let empty = restart_on(&machines, &world, original).await;
-            until_healthy(&world).await;
-
-            let solo = NewTopic::named("solo").partitions(4).replication_factor(1);
-            Admin::new(&connect(&world, false).await).create_topic(&solo).await.unwrap();
-            restart_on(&machines, &world, empty).await;
+            restart_on(&machines, &world, original).await;
             let error = exit_error(&machines, &world).await;
-            assert!(error.contains("only complete copy of a partition of topic 'solo'"), "{error}");
+            assert!(error.contains("rename /data/replaced to 'takeover'"), "{error}");
 
             machines.sim.end_process(ONE.machine());
             machines.sim.disk(ONE.machine()).plant("/data/takeover", &[]).unwrap();
             machines.start(ONE);
             world.sleep(Duration::from_secs(5)).await;
-            let other = admin_at(&world, ClusterNode::Broker(2)).await;
-            let live = other.describe_cluster().await.unwrap().brokers;
-            assert_eq!(live.len(), brokers().count());
+            let report = admin_at(&world, ONE).await.cluster_report().await.unwrap();
+            assert!(report.brokers.iter().all(|it| it.is_up), "{report:?}");
             assert_eq!(machines.sim.disk(ONE.machine()).peek("/data/takeover"), None);
         },
     );
@@ -127,7 +151,7 @@ fn health_names_the_broker_with_a_shorter_retention() {
             for (problem, name) in problems.iter().zip(["retention.bytes", "retention.ms"]) {
                 assert_eq!(problem.severity, Severity::Notice);
                 let message = &problem.message;
-                assert!(message.contains(name) && message.ends_with("more: 1"), "{message}");
+                assert!(message.contains(name) && message.ends_with("brokers: 1"), "{message}");
             }
         },
     );

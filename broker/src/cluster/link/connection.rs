@@ -1,6 +1,7 @@
 //! A connection to the active controller that reconnects when it closes or the controller changes.
 
 use std::cell::{Cell, RefCell};
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use client::{ChannelError, ClientError, ErrorCode, Peer, PeerConfig};
 use protocol::formats;
 use protocol::native::{Encoder, FrameError};
 use runtime::{Nanos, World};
+use storage::Manifest;
 
 use super::addresses::CoordinatorAddresses;
 use crate::config::{Membership, StartError};
@@ -162,26 +164,35 @@ impl ControllerConnection {
 }
 
 /// Returns the cluster id from the first coordinator that responds, or `None` if the process is
-/// stopped first.
+/// stopped first. Prefers the cluster to which one of `log_dirs` belongs, because another cluster
+/// may have taken over a coordinator's former address.
 ///
 /// # Errors
 /// Fails if the cluster uses a format level that this release does not support.
 pub(crate) async fn find_cluster(
     world: &World,
     membership: &Membership,
-    name: &str,
+    log_dirs: &[PathBuf],
 ) -> Result<Option<String>, StartError> {
     let config = PeerConfig {
-        name: name.to_owned(),
+        name: "broker".to_owned(),
         cluster_id: None,
         connect_timeout: CONNECT_TIMEOUT,
         trust: membership.trust(),
     };
-    let mut last_logged = None;
+    let (mut own, mut foreign, mut last_logged) = (None, None, None);
+    for dir in log_dirs {
+        // A directory that cannot be read is reported when it is opened.
+        let manifest = world.timeout(CONNECT_TIMEOUT, Manifest::read(world, dir)).await;
+        own = own.or(manifest.ok().and_then(Result::ok).map(|it| it.identity.cluster));
+    }
     loop {
         for address in &membership.coordinators {
             match Peer::connect_to_coordinator(world, address, config.clone()).await {
                 Ok(peer) if peer.cluster_id().is_empty() => {}
+                Ok(peer) if own.as_ref().is_some_and(|it| it != peer.cluster_id()) => {
+                    foreign = Some(peer.cluster_id().to_owned());
+                }
                 Ok(peer) => {
                     return match formats::too_new(peer.formats(), formats::NEWEST) {
                         None => Ok(Some(peer.cluster_id().to_owned())),
@@ -199,6 +210,9 @@ pub(crate) async fn find_cluster(
             if world.is_stopping() {
                 return Ok(None);
             }
+        }
+        if foreign.is_some() {
+            return Ok(foreign);
         }
         world.sleep(BACKOFF_MAX / 4).await;
     }

@@ -19,9 +19,6 @@ use crate::coordinators::transactions::marker_file;
 use crate::shard::{Shard, disk};
 
 const LOGS_PER_COMMAND: usize = 5_000;
-/// How often a directory that has been registered before finds its id in use, once a second, until
-/// it gives up. The session of a process that has died expires much sooner.
-const DUPLICATE_ATTEMPTS: u32 = 15;
 
 impl ControllerLink {
     /// Registers the broker and fetches the metadata up to its registration. Returns the logs in
@@ -40,9 +37,8 @@ impl ControllerLink {
                 }
                 Ok(None) => {}
                 Ok(Some(logs)) => return Ok(logs),
-                Err(error @ ChangeError::Replaced(_)) => {
-                    mark_replaced(shard, &error).await;
-                    return Err(error);
+                Err(ChangeError::Replaced(reason)) => {
+                    return Err(mark_replaced(shard, &reason).await);
                 }
                 Err(error) => return Err(error),
             }
@@ -279,7 +275,6 @@ impl ControllerLink {
     ) -> Result<i64, ChangeError> {
         let broker = BrokerRecord { epoch: previous_epoch, ..self.record.clone() };
         let registration = Registration { broker, lost };
-        let mut duplicates = 0;
         loop {
             let command = Command::RegisterBroker(registration.clone());
             let (_, reply) = self.send_until_processed(shard, &command).await?;
@@ -294,12 +289,6 @@ impl ControllerLink {
                 Reply::Registered(Err(api_error))
                     if api_error.code == ErrorCode::DuplicateBrokerRegistration =>
                 {
-                    // Waiting on would take the id when the other process next restarts.
-                    duplicates += u32::from(previous_epoch > 0);
-                    if duplicates == DUPLICATE_ATTEMPTS {
-                        let reason = "another process keeps running with its id";
-                        return Err(ChangeError::Replaced(reason.to_owned()));
-                    }
                     tracing::warn!(%api_error, "broker id is still registered by another process; retrying registration");
                     shard.world.sleep(10 * RETRY_BACKOFF).await;
                     if shard.world.is_stopping() {
@@ -320,9 +309,14 @@ impl ControllerLink {
 
 /// Keeps a supervisor from starting the node again and again. Each start would otherwise compete
 /// with the replacement for the broker id, and for the id of a coordinator in the same process.
-async fn mark_replaced(shard: &Shard, reason: &ChangeError) {
+async fn mark_replaced(shard: &Shard, reason: &str) -> ChangeError {
     let file = shard.config.log_dirs()[0].join(REPLACED_FILE);
-    if let Err(error) = shard.world.disk().replace(&file, reason.to_string().into_bytes()).await {
+    let error = ChangeError::Replaced(format!(
+        "{reason}. To use this directory instead, stop the other broker and rename {} to '{TAKEOVER_FILE}', which gives up the records that only the other one has",
+        file.display()
+    ));
+    if let Err(error) = shard.world.disk().replace(&file, error.to_string().into_bytes()).await {
         tracing::warn!(%error, file = %file.display(), "cannot write the file");
     }
+    error
 }

@@ -8,7 +8,7 @@ use metadata::Partition;
 use metadata::control::{Command, LogEnd};
 use metadata::recovery::{awaits_log_ends, generation, missing_brokers};
 use metadata::topic_name::is_internal;
-use protocol::{BrokerId, LeaderEpoch};
+use protocol::{BrokerId, LeaderEpoch, TopicPartition};
 use runtime::ShardId;
 use storage::Log;
 
@@ -57,7 +57,8 @@ pub(super) async fn report(shard: Rc<Shard>) {
             );
         }
         // Until the object store has been read, any other topic may turn out to be tiered.
-        send(&shard, awaits_log_ends, !shard.tiering.is_rolled_forward.get()).await;
+        let only_internal = !shard.tiering.is_rolled_forward.get();
+        send(&shard, &collect(&shard, awaits_log_ends, only_internal).await).await;
         shard.world.sleep(REPORT_INTERVAL).await;
     }
 }
@@ -77,25 +78,58 @@ pub(super) async fn report_leaderless(shard: Rc<Shard>) {
         }
         drop(image);
         if is_needed {
-            send(&shard, is_leaderless, false).await;
+            let mut logs = missing_logs(&shard, is_leaderless);
+            logs.extend(collect(&shard, is_leaderless, false).await);
+            send(&shard, &logs).await;
         }
         shard.world.sleep(REPORT_INTERVAL).await;
     }
 }
 
-async fn send(shard: &Rc<Shard>, is_wanted: fn(&Partition) -> bool, only_internal: bool) {
-    let broker = shard.node.broker_id;
+/// Returns the log ends of all shards.
+async fn collect(
+    shard: &Rc<Shard>,
+    is_wanted: fn(&Partition) -> bool,
+    only_internal: bool,
+) -> Vec<LogEnd> {
+    let mut all = Vec::new();
     for id in ShardId::all(shard.count()) {
         let ends = shard.on(id, move |target_shard: Rc<Shard>| async move {
             log_ends(&target_shard, is_wanted, only_internal)
         });
-        for logs in ends.await.unwrap_or_default().chunks(LOGS_PER_COMMAND) {
-            let command = Command::ReportLogEnds { broker, logs: logs.to_vec() };
-            if let Err(error) = shard.decide(command).await {
-                tracing::warn!(%error, "failed to report log end offsets; retrying");
-            }
+        all.extend(ends.await.unwrap_or_default());
+    }
+    all
+}
+
+async fn send(shard: &Rc<Shard>, logs: &[LogEnd]) {
+    for logs in logs.chunks(LOGS_PER_COMMAND) {
+        let command = Command::ReportLogEnds { broker: shard.node.broker_id, logs: logs.to_vec() };
+        if let Err(error) = shard.decide(command).await {
+            tracing::warn!(%error, "failed to report log end offsets; retrying");
         }
     }
+}
+
+/// Describes the replicas whose logs could not be created as empty, so that no election waits.
+fn missing_logs(shard: &Shard, is_wanted: fn(&Partition) -> bool) -> Vec<LogEnd> {
+    let (image, broker) = (shard.view.image(), shard.node.broker_id);
+    let empty = |partition: TopicPartition| {
+        image.partition(partition.topic, partition.index).filter(|it| is_wanted(it))?;
+        Some(LogEnd {
+            partition,
+            broker,
+            broker_epoch: image.broker(broker)?.epoch,
+            leader_epoch: LeaderEpoch::ZERO,
+            begun_epoch: LeaderEpoch::ZERO,
+            last_epoch: LeaderEpoch::ZERO,
+            tail_start: 0,
+            start: 0,
+            end: 0,
+            is_intact: false,
+        })
+    };
+    shard.view.missing_logs().into_iter().filter_map(empty).collect()
 }
 
 fn log_ends(shard: &Shard, is_wanted: fn(&Partition) -> bool, only_internal: bool) -> Vec<LogEnd> {

@@ -1,6 +1,7 @@
 //! DescribeCluster (key 60), versions 0 to 2: the cluster's id and its brokers.
 
 use metadata::acl::{CLUSTER, ResourceType};
+use metadata::record::BrokerState;
 use protocol::ErrorCode;
 use protocol::kafka::describe_cluster::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
@@ -9,7 +10,7 @@ use protocol::kafka::describe_cluster::{
 use super::{Request, RequestError};
 use crate::partitions::response::EncodedResponse;
 use crate::server::authorizer::Authorizer;
-use crate::server::endpoints::live;
+use crate::server::endpoints::{live, registered};
 
 /// The endpoint type for brokers.
 const BROKERS: i8 = 1;
@@ -40,7 +41,9 @@ pub(super) async fn handle(
     }
     let shard = &request.shard;
     let image = shard.view.image();
-    let endpoints = live(shard, &image, &request.caller.listener.name);
+    let select = if body.include_fenced_brokers { registered } else { live };
+    let endpoints = select(shard, &image, &request.caller.listener.name);
+    let is_fenced = |id| image.broker(id).is_some_and(|it| it.state == BrokerState::Fenced);
     request.encode_response(&DescribeClusterResponse {
         endpoint_type: BROKERS,
         cluster_id: &shard.node.cluster_id,
@@ -52,7 +55,7 @@ pub(super) async fn handle(
                 host: broker.host,
                 port: broker.port.into(),
                 rack: broker.rack,
-                is_fenced: false,
+                is_fenced: body.include_fenced_brokers && is_fenced(broker.id),
             })
             .collect(),
         cluster_authorized_operations: authorizer.authorized_operations(

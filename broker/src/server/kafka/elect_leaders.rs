@@ -1,6 +1,8 @@
 //! ElectLeaders (key 43), versions 0 to 2: triggers preferred or unclean leader elections.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
 
 use metadata::Image;
 use metadata::acl::{Operation, ResourceType};
@@ -8,16 +10,20 @@ use metadata::control::{Command, CommandError, Election, Reply};
 use protocol::kafka::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
 };
-use protocol::{ErrorCode, PartitionIndex};
+use protocol::{ErrorCode, PartitionIndex, TopicPartition};
 
 use super::{Request, RequestError};
 use crate::controller_client::decide::{decide, image_with, unexpected};
 use crate::partitions::response::EncodedResponse;
 use crate::partitions::scatter;
 use crate::server::authorizer::{Authorizer, denied_message};
+use crate::shard::Shard;
 
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
+/// The longest wait of an unclean election for the replicas' log ends, which come every second.
+const LOG_ENDS_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_BACKOFF: Duration = Duration::from_millis(250);
 
 /// Per-partition results, grouped by topic.
 type Results<'a> = BTreeMap<&'a str, Vec<(i32, Option<CommandError>)>>;
@@ -75,12 +81,8 @@ pub(super) async fn handle(
         shard.world.yield_after(count).await;
     }
     let partitions = body.topic_partitions.is_some().then_some(found);
-    let elected = match decide(shard, Command::Elect { partitions, kind }).await {
-        Ok(Reply::Elected(elected)) => Ok(elected),
-        Ok(_) => Err(unexpected()),
-        Err(api_error) => Err(api_error),
-    };
-    let error_code = match elected {
+    let timeout = Duration::from_millis(body.timeout_ms.try_into().unwrap_or(0));
+    let error_code = match elect(shard, partitions, kind, timeout.min(LOG_ENDS_TIMEOUT)).await {
         Ok(elected) => {
             for (count, (id, result)) in elected.into_iter().enumerate() {
                 shard.world.yield_after(count).await;
@@ -103,6 +105,34 @@ pub(super) async fn handle(
         replica_election_results: results,
         ..ElectLeadersResponse::default()
     })
+}
+
+/// Requests the elections, and for up to `timeout` repeats those that wait for a replica's log end.
+async fn elect(
+    shard: &Rc<Shard>,
+    mut partitions: Option<Vec<TopicPartition>>,
+    kind: Election,
+    timeout: Duration,
+) -> Result<Vec<(TopicPartition, Result<(), CommandError>)>, CommandError> {
+    let (deadline, mut finished) = (shard.world.now() + timeout, Vec::new());
+    loop {
+        let Reply::Elected(mut results) =
+            decide(shard, Command::Elect { partitions, kind }).await?
+        else {
+            return Err(unexpected());
+        };
+        let has_time = shard.world.now() + RETRY_BACKOFF < deadline;
+        let waiting = results.extract_if(.., |(_, result)| {
+            has_time && result.as_ref().is_err_and(|it| it.code == ErrorCode::ReplicaNotAvailable)
+        });
+        let waiting = Vec::from_iter(waiting.map(|(id, _)| id));
+        finished.append(&mut results);
+        if waiting.is_empty() {
+            return Ok(finished);
+        }
+        partitions = Some(waiting);
+        shard.world.sleep(RETRY_BACKOFF).await;
+    }
 }
 
 /// Returns the topics and error codes for the audit log. If the controller rejected the whole

@@ -9,7 +9,7 @@ impl ClusterHealth {
             let brokers = Vec::from_iter(brokers.iter().map(i32::to_string)).join(", ");
             let message = format!(
                 "the brokers' files have different defaults for {name}, so all brokers delete only \
-                 what every file allows; these brokers would otherwise delete more: {brokers}"
+                 what every file allows; this overrides the files of brokers: {brokers}"
             );
             let remedy = "give all brokers the same [defaults] and restart the changed ones; a \
                           broker that is down counts until it is decommissioned";

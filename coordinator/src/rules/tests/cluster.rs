@@ -287,36 +287,26 @@ fn duplicate_broker_id_or_directory_is_rejected() {
 }
 
 #[test]
-fn replaced_directory_returns_only_where_nothing_is_lost() {
-    // The replicas, the replacement's host, whether it has served, whether the old one returns
-    for (replicas, host, has_served, is_accepted) in [
-        (&[1, 2][..], "h", true, true),
-        (&[1, 2], "other", true, false),
-        (&[1, 2], "other", false, true),
-        (&[1], "h", true, false),
-    ] {
-        let mut cluster = Cluster::of(2);
+fn directory_is_rejected_once_its_replacement_has_served() {
+    // A sole broker serves without being unfenced.
+    for (brokers, is_unfenced, is_accepted) in
+        [(2, true, false), (2, false, true), (1, false, false)]
+    {
+        let mut cluster = Cluster::of(brokers);
         cluster.run(Command::SetFeature(FORMATS.into(), formats::NEWEST));
-        let old = BrokerRecord {
-            epoch: cluster.image.broker(broker(1)).unwrap().epoch,
-            ..registration(1)
-        };
-        let mut new = BrokerRecord { directory: [99; 16], ..registration(1) };
-        new.endpoints[0].host = host.into();
+        let epoch = cluster.image.broker(broker(1)).unwrap().epoch;
         cluster.set(1, BrokerState::Fenced);
+        let new = BrokerRecord { directory: [99; 16], ..registration(1) };
         cluster.register(new, Lost::Nothing).unwrap();
-        if has_served {
+        if is_unfenced {
             cluster.set(1, BrokerState::Serving);
-            cluster.create(manually_assigned("t", &[(0, replicas)])).unwrap();
             cluster.set(1, BrokerState::Fenced);
         }
-        let code = cluster.register(old.clone(), Lost::Nothing).err().map(|it| it.code);
-        assert_eq!(
-            code,
-            (!is_accepted).then_some(ErrorCode::StaleBrokerEpoch),
-            "{replicas:?} {host}"
-        );
-        cluster.register(BrokerRecord { epoch: 0, ..old }, Lost::Nothing).unwrap();
+        let error =
+            cluster.register(BrokerRecord { epoch, ..registration(1) }, Lost::Nothing).err();
+        assert_eq!(error.map(|it| it.code), (!is_accepted).then_some(ErrorCode::StaleBrokerEpoch));
+        cluster.set(1, BrokerState::Fenced);
+        cluster.register(BrokerRecord { epoch: 0, ..registration(1) }, Lost::Nothing).unwrap();
     }
 }
 

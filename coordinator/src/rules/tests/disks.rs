@@ -186,6 +186,51 @@ fn oldest_deleted_topic_is_purged_at_the_partition_limit() {
     assert!(cluster.image.keeps_logs_of(wide) && !cluster.image.keeps_logs_of(oldest));
 }
 
+impl Cluster {
+    /// Reports the offsets that a replica of the first partition has, as its broker would.
+    fn report_log(&mut self, broker: BrokerId, epoch: i32, offsets: std::ops::Range<i64>) {
+        let leader_epoch = protocol::LeaderEpoch::new(epoch).unwrap();
+        let report = LogEnd {
+            partition: self.first().0,
+            broker,
+            broker_epoch: self.image.broker(broker).unwrap().epoch,
+            leader_epoch,
+            begun_epoch: leader_epoch,
+            last_epoch: leader_epoch,
+            tail_start: 0,
+            start: offsets.start,
+            end: offsets.end,
+            is_intact: true,
+        };
+        self.controller.leaderless_logs.merge(&self.image, broker, &[report]);
+        self.run(Command::ReportLogEnds { broker, logs: Vec::new() });
+    }
+}
+
+#[test]
+fn unclean_election_waits_for_all_running_replicas() {
+    // Broker 1 is empty, or has missed a DeleteRecords.
+    for (first, is_manual) in [(0..0, true), (0..0, false), (0..100, true), (0..100, false)] {
+        let mut cluster = Cluster::with(3, &[1, 2, 3], "1");
+        cluster.run(Command::SetFeature(FORMATS.into(), protocol::formats::AWAITED_LOG_ENDS));
+        let enabled = (!is_manual).to_string();
+        let set = [(OperationKind::Set, "unclean.leader.election.enable", Some(&*enabled))];
+        cluster.alter(topic("t"), &set).unwrap();
+        (1..=2).for_each(|id| cluster.set(id, BrokerState::Fenced));
+        (1..=2).for_each(|id| cluster.set(id, BrokerState::Serving));
+        cluster.set(3, BrokerState::Fenced);
+        cluster.report_log(broker(1), 0, first);
+        let (code, message) = expect_error(cluster.elect(Election::Unclean));
+        assert!(
+            code == ErrorCode::ReplicaNotAvailable && message.starts_with("Broker 2"),
+            "{message}"
+        );
+        cluster.report_log(broker(2), 0, 50..100);
+        assert_eq!(cluster.elect(Election::Unclean).is_ok(), is_manual);
+        assert_eq!(cluster.first().1.leader, Some(broker(2)));
+    }
+}
+
 #[test]
 fn unclean_election_takes_the_most_complete_log() {
     // The epoch and end that brokers 1 and 2 report, whether 2 has restarted since, and the winner.
@@ -207,20 +252,7 @@ fn unclean_election_takes_the_most_complete_log() {
         (1..=2).for_each(|id| cluster.set(id, BrokerState::Serving));
         for (id, log) in (1..).map(broker).zip(logs) {
             let Some((epoch, end)) = log else { continue };
-            let leader_epoch = protocol::LeaderEpoch::new(epoch).unwrap();
-            let report = LogEnd {
-                partition: cluster.first().0,
-                broker: id,
-                broker_epoch: cluster.image.broker(id).unwrap().epoch,
-                leader_epoch,
-                begun_epoch: leader_epoch,
-                last_epoch: leader_epoch,
-                tail_start: 0,
-                start: 0,
-                end,
-                is_intact: true,
-            };
-            cluster.controller.leaderless_logs.merge(&cluster.image, id, &[report]);
+            cluster.report_log(id, epoch, 0..end);
         }
         if has_restarted {
             cluster.join(2);
