@@ -379,7 +379,9 @@ impl Controller {
             BrokerState::Fenced | BrokerState::Serving | BrokerState::Leaving => None,
         };
         let previous = self.sessions.borrow().get(&handle_heartbeat.broker).copied();
-        let previous = previous.filter(|it| it.connection == handle_heartbeat.connection);
+        // A broker that is shutting down is about to release its id.
+        let previous = previous
+            .filter(|it| it.connection == handle_heartbeat.connection && !handle_heartbeat.leaving);
         let session = Session {
             duplicates: previous.map_or(0, |it| it.duplicates + u32::from(it.has_new_duplicate)),
             has_new_duplicate: false,

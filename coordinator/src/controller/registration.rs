@@ -12,8 +12,8 @@ use crate::advertised::shared_endpoint;
 use crate::rules::check_superseded;
 
 /// After this many attempts, a second apart, a process must give up an id that is in use. It would
-/// otherwise take the id when the other one next restarts. A controlled shutdown ends sooner.
-const DUPLICATES_MAX: u32 = 30;
+/// otherwise take the id when the other one next restarts.
+const DUPLICATES_MAX: u32 = 5;
 
 impl Controller {
     pub(super) fn check_registration(
