@@ -20,6 +20,7 @@ use protocol::{BrokerId, Offset};
 use runtime::Nanos;
 use runtime::sync::{Notify, Semaphore};
 
+use self::registration::Duplicate;
 use crate::balancing::Balancing;
 use crate::change_log::log_changes;
 use crate::config::CoordinatorConfig;
@@ -87,11 +88,7 @@ pub(crate) struct Session {
     pending_state: Option<(i64, BrokerState)>,
     /// The highest format level that the broker supports.
     pub(crate) formats_known: i16,
-    /// How many registrations of other processes with this broker's id were rejected on this
-    /// connection. Only the first one after each heartbeat counts.
-    duplicates: u32,
-    /// Whether one was rejected since the last heartbeat.
-    has_new_duplicate: bool,
+    duplicate: Option<Duplicate>,
 }
 
 /// A broker heartbeat.
@@ -188,7 +185,7 @@ impl Controller {
         self.extend_sessions_after_pause();
         let image = node.state.borrow().image.clone();
         if let Command::RegisterBroker(request) = &command
-            && let Err(error) = self.check_registration(&image, &request.broker)
+            && let Err(error) = self.check_registration(&image, request)
         {
             return Ok((Reply::Registered(Err(error)), image.version()));
         }
@@ -383,8 +380,7 @@ impl Controller {
         let previous = previous
             .filter(|it| it.connection == handle_heartbeat.connection && !handle_heartbeat.leaving);
         let session = Session {
-            duplicates: previous.map_or(0, |it| it.duplicates + u32::from(it.has_new_duplicate)),
-            has_new_duplicate: false,
+            duplicate: previous.and_then(|it| it.duplicate).map(Duplicate::after_heartbeat),
             expires_at: self.node.world.now() + self.session_timeout,
             connection: handle_heartbeat.connection,
             pending_state: wants.map(|state| (handle_heartbeat.epoch, state)),

@@ -29,6 +29,10 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(250);
 pub(super) fn describe(shard: &Shard, image: &Image, topic: &Topic) -> TopicDescription {
     let (mut configs, config) =
         (topic.configs.clone(), settings::topic_config(shard, image, topic));
+    // While the brokers' files disagree on compaction, an unlimited lag overrides the topic's own.
+    if config.min_compaction_lag_ms == i64::MAX.unsigned_abs() {
+        configs.retain(|name, _| !name.ends_with(".compaction.lag.ms"));
+    }
     // With other defaults, a new cluster would delete the records that it has restored.
     let mut keep = |name: &str, value: String| {
         configs.entry(name.to_owned()).or_insert(value);

@@ -15,15 +15,32 @@ use crate::rules::check_superseded;
 /// otherwise take the id when the other one next restarts.
 const DUPLICATES_MAX: u32 = 5;
 
+/// Another process that tries to register with the id of a running broker.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Duplicate {
+    directory: [u8; 16],
+    /// The rejected attempts that a heartbeat of the running broker has followed.
+    attempts: u32,
+    /// Whether an attempt was rejected since the last heartbeat.
+    is_new: bool,
+}
+
+impl Duplicate {
+    /// The state after another heartbeat of the running broker.
+    pub(super) fn after_heartbeat(self) -> Self {
+        Self { attempts: self.attempts + u32::from(self.is_new), is_new: false, ..self }
+    }
+}
+
 impl Controller {
     pub(super) fn check_registration(
         &self,
         image: &Image,
-        request: &BrokerRecord,
+        request: &Registration,
     ) -> Result<(), CommandError> {
         check_superseded(image, request)?;
-        self.check_duplicate_registration(image, request)?;
-        self.claim_endpoints(image, request)
+        self.check_duplicate_registration(image, &request.broker)?;
+        self.claim_endpoints(image, &request.broker)
     }
 
     /// Rejects a registration from a different directory or host while a broker with the same ID
@@ -44,12 +61,14 @@ impl Controller {
         let Some(session) = session.filter(|it| it.expires_at > self.node.world.now()) else {
             return Ok(());
         };
-        if session.duplicates >= DUPLICATES_MAX {
-            session.duplicates = 0;
+        let duplicate = session.duplicate.take().filter(|it| it.directory == request.directory);
+        let attempts = duplicate.map_or(0, |it| it.attempts);
+        if attempts >= DUPLICATES_MAX {
             let message = format!("another process keeps running as broker {}", request.broker);
             return Err(CommandError { code: ErrorCode::StaleBrokerEpoch, message });
         }
-        session.has_new_duplicate = true;
+        session.duplicate =
+            Some(Duplicate { directory: request.directory, attempts, is_new: true });
         let message = format!("Another broker with id {} is alive.", request.broker);
         Err(CommandError { code: ErrorCode::DuplicateBrokerRegistration, message })
     }

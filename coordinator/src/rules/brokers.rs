@@ -32,13 +32,18 @@ pub(super) fn clock_epoch(now_ms: i64) -> LeaderEpoch {
 
 /// Rejects a directory that had the broker id before another directory served with it. The
 /// registration would give up that directory's replicas, and nothing shows which of the two the
-/// operator wants. To override the check, a broker sends the epoch 0 of a new directory.
-pub(crate) fn check_superseded(image: &Image, request: &BrokerRecord) -> Result<(), CommandError> {
+/// operator wants. To override the check, a broker sends [`Lost::Everything`].
+pub(crate) fn check_superseded(
+    image: &Image,
+    registration: &Registration,
+) -> Result<(), CommandError> {
+    let request = &registration.broker;
     let known = image.broker(request.broker).filter(|it| it.directory != request.directory);
     let Some(known) = known else { return Ok(()) };
-    // A sole broker serves from its registration on, which leaves `served` unchanged.
-    let served = if known.state == BrokerState::Fenced { known.served } else { known.epoch };
-    if !(1..=served).contains(&request.epoch) || mutation::on(Bug::ReplacedHostRegisters) {
+    if !(1..=known.served).contains(&request.epoch)
+        || registration.lost == Lost::Everything
+        || mutation::on(Bug::ReplacedHostRegisters)
+    {
         return Ok(());
     }
     let hosts = BTreeSet::from_iter(known.endpoints.iter().map(|it| it.host.as_str()));
@@ -56,9 +61,9 @@ impl Draft<'_> {
         request: Registration,
         now_ms: i64,
     ) -> Result<i64, CommandError> {
+        check_superseded(&self.image, &request)?;
         let Registration { broker: mut record, lost } = request;
         let broker = record.broker;
-        check_superseded(&self.image, &record)?;
         self.check_directory(&record)?;
         self.ensure_default_min_isr();
         // A different directory id means that the broker has none of its previous data (KIP-903).
@@ -95,6 +100,10 @@ impl Draft<'_> {
         // the metadata may both have been restored from a backup, which nothing here can detect.
         let is_alone = self.image.brokers().all(|other| other.broker == broker);
         let state = if is_alone { BrokerState::Serving } else { BrokerState::Fenced };
+        // A sole broker is never unfenced, so this record must supersede the old directory.
+        if is_alone && is_replaced && self.image.formats() >= formats::REGISTRATIONS {
+            record.served = self.image.broker(broker).map_or(0, |it| it.epoch);
+        }
         (record.epoch, record.state) = (epoch, state);
         self.add_record(Record::BrokerRegistered(record));
         if is_replaced && has_directories {

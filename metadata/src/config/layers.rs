@@ -11,8 +11,9 @@ use super::retention::{
     CLEANUP_POLICY, COMPACTION_LAG, OFFSETS_RETENTION, RETENTION_DEFAULTS, safest,
 };
 use super::{
-    BROKER_CONFIGS, Change, Cleanup, ConfigKey, GROUP_CONFIGS, Listing, Source, Synonym,
-    TOPIC_CONFIGS, UNUSED_BROKER_CONFIGS, broker_key, canonical, topic_key,
+    BROKER_CONFIGS, Change, Cleanup, ConfigKey, GROUP_CONFIGS, Listing, REMOTE_STORAGE_ENABLE,
+    Source, Synonym, TOPIC_CONFIGS, UNUSED_BROKER_CONFIGS, broker_key, canonical, is_set,
+    topic_key,
 };
 use crate::image::{ConfigMap, Image};
 use crate::record::Resource;
@@ -118,12 +119,16 @@ impl<'a> Layers<'a> {
     fn is_compaction_disputed(&self, own: Option<&'a ConfigMap>) -> bool {
         let Some(key) = topic_key(CLEANUP_POLICY) else { return false };
         let (policy, source) = self.topic_value(own, key);
-        let mut stored = self.retention_defaults.values().filter_map(|it| it.get(CLEANUP_POLICY));
-        let in_file = self.at_start.get("log.cleanup.policy");
         matches!(source, Source::StaticBroker | Source::Default)
             && Cleanup::parse(&policy).compact
-            && (stored.any(|it| !Cleanup::parse(it).compact)
-                || self.id.is_some() && in_file.is_none_or(|it| !Cleanup::parse(it).compact))
+            && self.has_file_without_compaction()
+    }
+
+    fn has_file_without_compaction(&self) -> bool {
+        let stored = self.retention_defaults.values().filter_map(|it| it.get(CLEANUP_POLICY));
+        let own =
+            self.id.map(|_| self.at_start.get("log.cleanup.policy").map_or("", String::as_str));
+        stored.map(String::as_str).chain(own).any(|it| !Cleanup::parse(it).compact)
     }
 
     /// Returns a topic config's effective value, in the topic's unit, and its source. `own` holds
@@ -133,24 +138,42 @@ impl<'a> Layers<'a> {
         own: Option<&'a ConfigMap>,
         key: &'static ConfigKey,
     ) -> (Cow<'a, str>, Source) {
-        if key.name == COMPACTION_LAG && self.is_compaction_disputed(own) {
+        if matches!(key.name, COMPACTION_LAG | "max.compaction.lag.ms")
+            && self.is_compaction_disputed(own)
+        {
             return (i64::MAX.to_string().into(), Source::Default);
         }
         if let Some(value) = own.and_then(|own| own.get(key.name)) {
             return (Cow::Borrowed(value), Source::DynamicTopic);
         }
+        let is_tiered = || own.is_some_and(|own| is_set(own, REMOTE_STORAGE_ENABLE));
+        let inherited = |in_file| match self.safest_default(key.name, in_file) {
+            // A tiered topic cannot be compacted.
+            policy
+                if key.name == CLEANUP_POLICY
+                    && is_tiered()
+                    && self.has_file_without_compaction() =>
+            {
+                if Cleanup::parse(&policy).delete {
+                    "delete".into()
+                } else {
+                    "".into()
+                }
+            }
+            value => value,
+        };
         let reports_synonyms = self.reports_synonyms(key);
         for synonym in key.synonyms {
             if let Some((value, source)) = self.settings(synonym.name).into_iter().flatten().next()
             {
                 let value = match source {
-                    Source::StaticBroker => self.safest_default(key.name, synonym.scaled(value)),
+                    Source::StaticBroker => inherited(synonym.scaled(value)),
                     _ => synonym.scaled(value),
                 };
                 return (value, if reports_synonyms { source } else { Source::Default });
             }
         }
-        (self.safest_default(key.name, key.default.unwrap_or_default().into()), Source::Default)
+        (inherited(key.default.unwrap_or_default().into()), Source::Default)
     }
 
     /// Describes every config of a topic, including synonyms.

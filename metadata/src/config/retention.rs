@@ -156,6 +156,7 @@ mod tests {
             ("", "", i64::MAX),
             ("", "min.compaction.lag.ms=5", i64::MAX),
             ("", "cleanup.policy=compact", 0),
+            ("", "remote.storage.enable=true", 0),
         ] {
             let (image, file, own) =
                 (cluster(&[compact, other]), settings(compact), settings(overrides));

@@ -142,7 +142,8 @@ pub struct Registration {
 pub enum Lost {
     /// No records were lost.
     Nothing,
-    /// All logs are affected, or it is unknown which ones are.
+    /// All logs are affected, or it is unknown which ones are. A replaced directory sends this to
+    /// take its broker id back.
     Everything,
     /// The logs of these partitions are affected.
     Logs(Vec<TopicPartition>),

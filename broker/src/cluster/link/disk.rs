@@ -314,7 +314,7 @@ impl ControllerLink {
     /// Replaces the registration of the running broker, which is fenced until it has caught up.
     pub(super) async fn register_again(&self, shard: &Shard) {
         self.update_state(BrokerState::Fenced, self.applied.get());
-        match self.register(shard, self.persisted.registration(), Lost::Nothing).await {
+        match self.register(shard, Lost::Nothing).await {
             Ok(_) => {}
             Err(error @ ChangeError::Replaced(_)) => shard.fail(&error),
             Err(error) => {

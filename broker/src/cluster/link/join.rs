@@ -71,11 +71,8 @@ impl ControllerLink {
         let lost = if lost.is_empty() { Lost::Nothing } else { Lost::Logs(lost) };
         let takeover = shard.config.log_dirs()[0].join(TAKEOVER_FILE);
         let is_declared = shard.world.disk().exists(&takeover).await.unwrap_or(false);
-        let previous_epoch = match is_declared && self.is_replaced(tail.image()) {
-            true => 0,
-            false => self.persisted.registration(),
-        };
-        let epoch = self.register(shard, previous_epoch, lost).await?;
+        let is_takeover = is_declared && self.is_replaced(tail.image());
+        let epoch = self.register(shard, if is_takeover { Lost::Everything } else { lost }).await?;
         if is_declared && let Err(error) = shard.world.disk().remove_file(&takeover).await {
             tracing::warn!(%error, file = %takeover.display(), "cannot remove the file");
         }
@@ -265,15 +262,8 @@ impl ControllerLink {
         image.broker(self.record.broker).is_some_and(|it| it.directory != self.record.directory)
     }
 
-    /// Registers the broker and returns its new epoch. `previous_epoch` is that of the directory's
-    /// last registration, or 0.
-    pub(super) async fn register(
-        &self,
-        shard: &Shard,
-        previous_epoch: i64,
-        lost: Lost,
-    ) -> Result<i64, ChangeError> {
-        let broker = BrokerRecord { epoch: previous_epoch, ..self.record.clone() };
+    pub(super) async fn register(&self, shard: &Shard, lost: Lost) -> Result<i64, ChangeError> {
+        let broker = BrokerRecord { epoch: self.persisted.registration(), ..self.record.clone() };
         let registration = Registration { broker, lost };
         loop {
             let command = Command::RegisterBroker(registration.clone());

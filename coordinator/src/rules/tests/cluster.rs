@@ -294,19 +294,17 @@ fn directory_is_rejected_once_its_replacement_has_served() {
     {
         let mut cluster = Cluster::of(brokers);
         cluster.run(Command::SetFeature(FORMATS.into(), formats::NEWEST));
-        let epoch = cluster.image.broker(broker(1)).unwrap().epoch;
+        let old = cluster.image.broker(broker(1)).unwrap().clone();
         cluster.set(1, BrokerState::Fenced);
         let new = BrokerRecord { directory: [99; 16], ..registration(1) };
         cluster.register(new, Lost::Nothing).unwrap();
         if is_unfenced {
             cluster.set(1, BrokerState::Serving);
-            cluster.set(1, BrokerState::Fenced);
         }
-        let error =
-            cluster.register(BrokerRecord { epoch, ..registration(1) }, Lost::Nothing).err();
-        assert_eq!(error.map(|it| it.code), (!is_accepted).then_some(ErrorCode::StaleBrokerEpoch));
         cluster.set(1, BrokerState::Fenced);
-        cluster.register(BrokerRecord { epoch: 0, ..registration(1) }, Lost::Nothing).unwrap();
+        let error = cluster.register(old.clone(), Lost::Nothing).err();
+        assert_eq!(error.map(|it| it.code), (!is_accepted).then_some(ErrorCode::StaleBrokerEpoch));
+        cluster.register(old, Lost::Everything).unwrap();
     }
 }
 
