@@ -369,7 +369,8 @@ impl ClusterHealth {
             if !is_up {
                 let remedy = format!(
                     "{BRING_BACK}; to remove it, run '{decommission}'; 'corelog cluster balancer \
-                     status' shows whether its replicas are being rebuilt"
+                     status' shows whether its replicas are being rebuilt; to replace its host, see \
+                     docs/user/runbooks/replace-host.md"
                 );
                 self.add(Severity::Warning, "broker_down", format!("broker {id} is down"), &remedy);
             } else if self.unreachable_brokers.contains(&id) {

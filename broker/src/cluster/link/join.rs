@@ -158,7 +158,7 @@ impl ControllerLink {
         let Some(known) = image.broker(self.record.broker) else { return };
         if known.directory != self.record.directory {
             return tracing::warn!(
-                "this broker starts without its previous data; if that is unexpected, stop it and check the mounts"
+                "this broker last ran with another data directory; if that is unexpected, stop it and check the mounts"
             );
         }
         for (index, dir) in shard.config.log_dirs().iter().enumerate() {
@@ -302,7 +302,7 @@ impl ControllerLink {
 async fn mark_replaced(shard: &Shard, reason: &str) -> ChangeError {
     let file = shard.config.log_dirs()[0].join(REPLACED_FILE);
     let error = ChangeError::Replaced(format!(
-        "{reason}. To use this directory instead, stop the other broker and rename {} to '{TAKEOVER_FILE}', which gives up the records that only the other one has",
+        "{reason}. If that is intended, disable the service on this host. To use this directory instead, stop the other broker and rename {} to '{TAKEOVER_FILE}', which gives up the records that only the other one has",
         file.display()
     ));
     if let Err(error) = shard.world.disk().replace(&file, error.to_string().into_bytes()).await {

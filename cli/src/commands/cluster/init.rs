@@ -203,7 +203,11 @@ pub(super) fn add_host(args: &AddHostArgs, out: &mut dyn Write) -> Result<(), Cl
     check_hosts(&Vec::from_iter(others.chain([host]).cloned())).map_err(CliError::Usage)?;
     let (id, dir, next) = if let Some(id) = args.replace {
         let dir = files.replace_host(id, host, args.common.days)?;
-        (id, dir, "wait for its replicas: corelog cluster health --wait 6h")
+        (
+            id,
+            dir,
+            "update 'quorum' in the other hosts' files, and wait for its replicas: corelog cluster health --wait 6h",
+        )
     } else {
         // The files of node 1 also create the first users, so it is no template.
         let template = files.nodes().map(|it| it.0).find(|id| *id > 1);
