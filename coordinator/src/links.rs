@@ -46,7 +46,8 @@ pub(crate) struct LocalIdentity {
     pub(crate) generation: Cell<u32>,
     /// The highest recovery generation that a coordinator of this cluster has reported.
     pub(crate) newest_generation: Cell<u32>,
-    /// The addresses of the cluster members that have connected while this coordinator had none.
+    /// The addresses of coordinators that belong to a cluster and have connected to this one before
+    /// it joined any.
     pub(crate) callers: RefCell<BTreeSet<String>>,
 }
 

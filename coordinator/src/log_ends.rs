@@ -96,7 +96,8 @@ impl LeaderlessLogs {
         is_current.then_some(log)
     }
 
-    /// A candidate for whose report an unclean election must still wait.
+    /// Returns a candidate that has not reported its log end offset yet, if an unclean election
+    /// needs that report to compare the candidates.
     pub(crate) fn awaited(
         &self,
         image: &Image,

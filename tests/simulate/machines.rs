@@ -119,7 +119,7 @@ pub(crate) struct Machines {
     pub(crate) settings: Vec<(&'static str, u64)>,
     /// A broker whose file, unlike the others', has defaults that would delete nearly everything.
     pub(crate) with_short_retention: Option<ClusterNode>,
-    /// The brokers' list of coordinators, if it is not the quorum's.
+    /// The coordinators in the brokers' configuration; `None` for the three of the quorum.
     pub(crate) listed_coordinators: Option<Vec<ClusterNode>>,
     /// Each broker's start count and most recent shard count.
     starts: Rc<RefCell<BTreeMap<u8, (usize, usize)>>>,

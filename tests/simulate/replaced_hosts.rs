@@ -9,7 +9,7 @@ use runtime::sync::oneshot;
 use crate::fault_injector::FaultInjector;
 use crate::machines::{ClusterNode, broker_config};
 
-/// A machine beside those of the cluster.
+/// An extra machine, on which tests start a second process with an existing broker's id.
 const SPARE: ClusterNode = ClusterNode::Broker(9);
 /// Longer than a broker waits for another process with its id.
 const GIVES_UP_WITHIN: Duration = Duration::from_secs(40);

@@ -1,4 +1,5 @@
-//! The checks of a broker's registration that depend on the sessions.
+//! Rejects a registration whose broker id or address another running process uses, as the brokers'
+//! heartbeat sessions show.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +27,7 @@ pub(super) struct Duplicate {
 }
 
 impl Duplicate {
-    /// The state after another heartbeat of the running broker.
+    /// Counts the last attempt, now that a heartbeat shows that the registered broker still runs.
     pub(super) fn after_heartbeat(self) -> Self {
         Self { attempts: self.attempts + u32::from(self.is_new), is_new: false, ..self }
     }

@@ -100,7 +100,8 @@ impl Draft<'_> {
         // the metadata may both have been restored from a backup, which nothing here can detect.
         let is_alone = self.image.brokers().all(|other| other.broker == broker);
         let state = if is_alone { BrokerState::Serving } else { BrokerState::Fenced };
-        // A sole broker is never unfenced, so this record must supersede the old directory.
+        // `served` is normally set when a broker is unfenced, a step that a sole broker skips. Set
+        // it here, so that `check_superseded` rejects the replaced directory if it returns.
         if is_alone && is_replaced && self.image.formats() >= formats::REGISTRATIONS {
             record.served = self.image.broker(broker).map_or(0, |it| it.epoch);
         }

@@ -7,7 +7,7 @@ use protocol::{BrokerId, ErrorCode, TopicPartition};
 use super::leader_and_isr::PartitionPolicy;
 use super::{CommandError, Draft};
 
-/// The error of an unclean election that cannot compare the replicas yet.
+/// The retriable error for an unclean election while `broker` has not reported its log end offset.
 fn unreported(broker: BrokerId) -> CommandError {
     let message = format!(
         "Broker {broker} has not yet reported how complete its replica is. Try again, or stop that \
@@ -17,7 +17,7 @@ fn unreported(broker: BrokerId) -> CommandError {
 }
 
 impl Draft<'_> {
-    /// Holds the automatic unclean elections that have waited for the log ends of `broker`.
+    /// Retries the automatic unclean elections of the partitions that `broker` has reported on.
     pub(super) fn elect_reported(&mut self, broker: BrokerId) {
         for id in self.controller.leaderless_logs.reported_by(broker) {
             let policy = self.image.topic(id.topic).map(|topic| self.policy_for(id, topic));

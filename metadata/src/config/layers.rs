@@ -115,7 +115,8 @@ impl<'a> Layers<'a> {
         others.fold(first.map_or(own, Cow::from), |value, other| safest(name, value, other))
     }
 
-    /// Whether the topic with the overrides `own` is compacted by only some of the brokers' files.
+    /// Whether a topic with the overrides `own` inherits its `cleanup.policy`, and only some
+    /// brokers' files have `compact` in it.
     fn is_compaction_disputed(&self, own: Option<&'a ConfigMap>) -> bool {
         let Some(key) = topic_key(CLEANUP_POLICY) else { return false };
         let (policy, source) = self.topic_value(own, key);

@@ -15,7 +15,8 @@ pub(super) const CLEANUP_POLICY: &str = "cleanup.policy";
 pub(super) const COMPACTION_LAG: &str = "min.compaction.lag.ms";
 /// The broker config for how long the offsets of an empty group are kept.
 pub(super) const OFFSETS_RETENTION: &str = "offsets.retention.minutes";
-/// The names in a [`crate::Record::RetentionDefaults`]. All but the last are topic configs.
+/// The configs whose defaults each broker stores in a [`crate::Record::RetentionDefaults`].
+/// `offsets.retention.minutes` is a broker config, and the others are topic configs.
 pub const RETENTION_DEFAULTS: [&str; 6] = [
     CLEANUP_POLICY,
     "delete.retention.ms",

@@ -15,7 +15,8 @@ use crate::shard::Shard;
 
 /// The interval between queries of the quorum's members.
 const QUERY_INTERVAL: Duration = Duration::from_secs(2);
-/// The interval between tests of the addresses while the members stay the same.
+/// How often the broker checks again which addresses accept a connection, if the quorum is
+/// unchanged.
 const PROBE_INTERVAL: Duration = Duration::from_secs(60);
 /// After this long without a response to a query, all addresses are tried. A recovered quorum may
 /// be at any of them.
@@ -60,7 +61,7 @@ impl CoordinatorAddresses {
         if reported.is_empty() { self.configured.clone() } else { reported.clone() }
     }
 
-    /// Returns the addresses that need a test: all but the configured ones of members that are up.
+    /// Returns the addresses to probe: all except those that are configured and reported as up.
     /// A configured address that no member has may be out of date, or the only one under which this
     /// broker reaches a member.
     fn doubtful<'a>(&'a self, members: &'a [CoordinatorStatus]) -> BTreeSet<&'a String> {

@@ -54,8 +54,8 @@ impl ControllerLink {
         parse_quorum(&response).map_err(|error| self.requests.malformed(error.to_string()))
     }
 
-    /// Queries the members over the open connection, if any. Unlike other requests, this leaves the
-    /// search for the controller to the heartbeats.
+    /// Queries the quorum's members over the open connection, if any. It never reconnects, which
+    /// would interfere with the heartbeats' search for the controller.
     pub(super) async fn members_if_connected(&self) -> Option<Vec<CoordinatorStatus>> {
         let ((peer, _), request) = (self.requests.connected()?, QuorumRequest::default());
         let call = peer.call(REQUEST_TIMEOUT, Vec::new(), |id, to| request.encode(id, to));
